@@ -120,6 +120,24 @@ for (const [kind, acquire] of Object.entries(DROP_INS)) {
         }
     });
 
+    test(`${kind} follows the selected database of a client with its own method`, async (t) => {
+        for (const method of ["sendCommand", "evalsha"] as const) {
+            for (const databases of [
+                [0, 4],
+                [4, 0, 3],
+            ]) {
+                const redis = await open(t);
+                t.mock.method(redis, method);
+                for (const database of databases) {
+                    await redis.call("SELECT", database);
+                    const release = await acquire(redis, name);
+                    assert.ok(await isIn(database, `mutex:${name}`));
+                    await release();
+                }
+            }
+        }
+    });
+
     test(`${kind} does not follow a select() that the server has refused`, async (t) => {
         const redis = await open(t);
         await assert.rejects(redis.select(99));
@@ -243,13 +261,90 @@ test("the check stays out of an open transaction", async (t) => {
     assert.deepEqual(await redis.exec(), [[null, "PONG"]]);
 });
 
+async function lockOnce(redis: unknown, name: string, database = 0): Promise<void> {
+    const lock = await new Redlock([redis as Redis], ONCE).acquire([name], LONG_TTL);
+    assert.ok(await isIn(database, name));
+    await lock.release();
+}
+
+test("a transaction that prevents the check of a raw SELECT gets a warning", async (t) => {
+    const messages: string[] = [];
+    setLog(({ message }) => messages.push(message));
+    t.after(() => setLog(() => undefined));
+    const redis = await open(t);
+    await lockOnce(redis, "prevented");
+    await redis.call("SELECT", 3);
+    await redis.multi({ pipeline: false });
+    await lockOnce(redis, "prevented");
+    await eventually(() => messages.some((message) => /open transaction/.test(message)), "the warning");
+});
+
+test("a spy on sendCommand stays in place", async (t) => {
+    for (const hasLocked of [false, true]) {
+        const redis = await open(t);
+        if (hasLocked) {
+            await lockOnce(redis, "spied");
+        }
+        const spy = t.mock.method(redis, "sendCommand");
+        await lockOnce(redis, "spied");
+        assert.equal(redis.sendCommand, spy);
+    }
+});
+
+test("a spy on the class's sendCommand shows on its client", async (t) => {
+    const redis = await open(t);
+    const spy = t.mock.method(Redis.prototype, "sendCommand");
+    await lockOnce(redis, "spied-class");
+    assert.equal(Reflect.get(redis.sendCommand, "mock"), spy.mock);
+    spy.mock.restore();
+    assert.equal(Reflect.get(redis.sendCommand, "mock"), undefined);
+});
+
+test("a client that can't be watched is checked at each acquire", async (t) => {
+    const base = await open(t);
+    const derived: unknown = Object.create(base);
+    await lockOnce(derived, "unwatched");
+    await base.call("SELECT", 3);
+    await lockOnce(derived, "unwatched", 3);
+    const redis = await createClient({ url: server.url }).connect();
+    t.after(() => redis.destroy());
+    t.mock.method(redis, "sendCommand");
+    await lockOnce(redis, "unwatched");
+    await redis.sendCommand(["SELECT", "3"]);
+    await lockOnce(redis, "unwatched", 3);
+});
+
 test("a wrapped client is checked again after a raw SELECT", async (t) => {
     const redis = await open(t);
-    const evalsha = redis.evalsha.bind(redis);
-    const redlock = new Redlock([Object.assign(redis, { evalsha })], ONCE);
-    await (await redlock.acquire(["wrapped"], LONG_TTL)).release();
+    const wrapper = { redis, eval: redis.eval.bind(redis), evalsha: redis.evalsha.bind(redis) };
+    await lockOnce(wrapper, "wrapped");
     await redis.call("SELECT", 4);
-    await assert.rejects(redlock.acquire(["wrapped"], LONG_TTL), InvalidArgumentError);
+    await lockOnce(wrapper, "wrapped", 4);
+});
+
+test("a selected database is followed although the client may not run EVAL", async (t) => {
+    const redis = await createClient({ url: server.url }).connect();
+    t.after(() => redis.destroy());
+    t.mock.method(redis, "eval", () => Promise.reject(new Error("NOPERM")));
+    await redis.select(3);
+    await lockOnce(redis, "no-eval", 3);
+});
+
+test("a waiter follows the first selection of a client that has locked before", async (t) => {
+    const nodeRedis = await createClient({ url: server.url }).connect();
+    t.after(() => nodeRedis.destroy());
+    const holder = await open(t);
+    for (const redis of [await open(t), nodeRedis as never as Redis]) {
+        await lockOnce(redis, "settled");
+        await holder.set("settled", "old");
+        const waiting = new Redlock([redis], { retryCount: -1 }).acquire(["settled"], LONG_TTL);
+        await eventually(() => isIn(0, "{settled}:fl:q"), "the wait");
+        await redis.select(3);
+        await holder.del("settled");
+        const lock = await waiting;
+        assert.deepEqual([await isIn(0, "settled"), await isIn(3, "settled")], [false, true]);
+        await lock.release();
+    }
 });
 
 test("a move keeps the timeout of its acquire", async (t) => {

@@ -58,7 +58,7 @@ for (const [dropIn, methods] of [
 ] as const) {
     const acquire = DROP_INS[dropIn];
     for (const method of methods) {
-        test(`${dropIn} accepts a client that traces ${method}, and checks it once`, async (t) => {
+        test(`${dropIn} accepts a client that traces ${method}, and probes it once`, async (t) => {
             const trace = t.mock.fn((args: Arguments) => args);
             const redis = wrapped(t, method, trace, { db: 3, keyPrefix: "shop:" });
             const release = await acquire(redis, "traced");
@@ -67,7 +67,8 @@ for (const [dropIn, methods] of [
             await release();
             trace.mock.resetCalls();
             await (await acquire(redis, "traced"))();
-            assert.equal(trace.mock.callCount(), 0);
+            // With its own `sendCommand`, a client can't be watched, so it reads each lock.
+            assert.equal(trace.mock.callCount(), method === "sendCommand" ? 1 : 0);
         });
 
         test(`${dropIn} refuses a client whose ${method} changes the keys`, async (t) => {

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import ctypes
+import functools
 import gc
 import logging
 import threading
@@ -124,6 +126,69 @@ def test_a_selection_by_another_client_of_the_pool_is_followed(
                 await done(sibling.select(3))
 
     asyncio.run(main())
+
+
+@every_library
+@pytest.mark.parametrize("change", ["pool", "connection of an override"])
+def test_a_waiter_follows_a_client_that_has_locked_before(
+    library: str, change: str, own_server: Server, theirs: Any
+) -> None:
+    async def main() -> None:
+        async with (
+            opened(library, own_server.port) as (client, _),
+            opened(library, own_server.port) as (other, _),
+        ):
+            if change == "pool":
+                client.connection_pool.connection_kwargs["db"] = 3
+                await done(client.connection_pool.disconnect())
+                client.connection_pool.reset()
+            else:
+                client.execute_command = functools.partial(client.execute_command)
+                await done(client.select(3))
+            lock = drop_in_of(library)(client, "a", TIMEOUT, thread_local=False)
+
+            async def acquire() -> Any:
+                return await done(await asyncio.to_thread(lock.acquire))
+
+            assert await acquire()
+            assert databases_with(own_server, "a") == [3]
+            await done(lock.release())
+            theirs.set("a", "old")
+            waiting = asyncio.create_task(acquire())
+            await asyncio.to_thread(eventually, lambda: waiters(theirs, "a"))
+            await done(client.connection_pool.disconnect())
+            if change == "pool":
+                client.connection_pool = other.connection_pool
+            theirs.delete("a")
+            assert await waiting
+            assert databases_with(own_server, "a") == [0]
+            await done(lock.release())
+
+    theirs.select(3)
+    asyncio.run(main())
+
+
+@every_library
+def test_the_database_of_a_client_with_an_override_is_followed(
+    library: str, own_server: Server
+) -> None:
+    async def main() -> None:
+        async with opened(library, own_server.port) as (theirs, _):
+            theirs.execute_command = functools.partial(theirs.execute_command)
+            for database in (3, 5, 0):
+                await done(theirs.select(database))
+                lock = drop_in_of(library)(theirs, "a", TIMEOUT)
+                assert await done(lock.acquire())
+                assert databases_with(own_server, "a") == [database]
+                await done(lock.release())
+                assert not await done(theirs.keys("*probe*"))
+
+    asyncio.run(main())
+
+
+def test_the_callbacks_of_a_client_can_be_copied(theirs: Any) -> None:
+    with UNTYPED(theirs, "a", TIMEOUT):
+        assert copy.deepcopy(theirs.response_callbacks)["SELECT"](b"OK") is True
 
 
 def test_simultaneous_first_locks_stay_in_a_selected_database(own_server: Server) -> None:

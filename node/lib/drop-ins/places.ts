@@ -4,7 +4,7 @@
  * together. So the first lock is read back through the client. Only if that fails does a probe look for the client's real place.
  *
  * A selected database belongs to one connection, and the client may leave it without a sign. So after a `SELECT`, a client is
- * checked at each acquire.
+ * checked at each acquire. So is a client whose `SELECT` would go unseen.
  */
 
 import type { Client } from "../api/client.js";
@@ -24,7 +24,7 @@ import {
     replyTimeoutOf,
     writeProbe,
 } from "../redis/probes.js";
-import { type Session, sessionOf } from "../redis/sessions.js";
+import { evadesWatch, type Session, sessionOf } from "../redis/sessions.js";
 import { releaseAll } from "./common.js";
 
 /** How many checks may end without a result before a client's settings are trusted. */
@@ -134,19 +134,26 @@ export class Place {
     }
 
     /**
-     * Whether the Redis client's next connection may lead to another place. That is so after `SELECT`, and while it keeps a
-     * connection from before a change of its settings.
+     * Whether the Redis client's next connection may lead to another place. That is so after `SELECT`, if one would go
+     * unseen, and while it keeps a connection from before a change of its settings.
      */
     get #dependsOnConnection(): boolean {
-        return this.#hasSelection || !this.client.hasKeysOf(this.#named);
+        return this.#hasSelection || evadesWatch(this.#redis, this.#session) || !this.client.hasKeysOf(this.#named);
     }
 
     /** A client of node-redis that is not open refuses all commands, and a transaction would take the check's as its own. */
     get #canCheck(): boolean {
-        const { isOpen, stream } = this.#redis;
-        return (
-            !this.isSettled && isOpen !== false && (stream === undefined || this.#session.transactionSocket !== stream)
-        );
+        return !this.isSettled && this.#redis.isOpen !== false && !this.#isInTransaction;
+    }
+
+    get #isInTransaction(): boolean {
+        const { stream } = this.#redis;
+        return stream !== undefined && this.#session.transactionSocket === stream;
+    }
+
+    /** The check of a wrapper proves the place as well, but it runs only once. */
+    #isTrusted(isWrapped: boolean): boolean {
+        return (this.#isProven || isWrapped) && !this.#dependsOnConnection;
     }
 
     /**
@@ -154,12 +161,18 @@ export class Place {
      *
      * @param hasChosenToken Whether the program has chosen the key's value. The old library may hold the lock elsewhere with the
      *   same value, so a read would prove nothing.
+     * @param isWrapped Whether the client has a wrapper, which has its own check.
      * @throws {InvalidArgumentError} The client's keys are in an unknown place.
      * @throws {UnavailableError} The client does not stay in one place.
      */
-    async acquire(name: string, hasChosenToken: boolean, acquire: Acquire): Promise<Lease[]> {
+    async acquire(name: string, hasChosenToken: boolean, isWrapped: boolean, acquire: Acquire): Promise<Lease[]> {
         // Otherwise the check follows the acquire, as later calls would overtake an acquire that waits for it.
-        if (this.#searchedSelections !== this.#session.selections) {
+        if (this.#searchedSelections !== this.#session.selections && !this.#isTrusted(isWrapped)) {
+            if (this.#isInTransaction) {
+                this.#warnOnce(
+                    `has an open transaction, which prevents the check that it uses ${this.client.server}; ${ADVICE}`,
+                );
+            }
             await this.locate(name);
         }
         let waited = 0;
@@ -167,7 +180,10 @@ export class Place {
             const taker = this.client;
             const leases = await acquire(taker, waited);
             const [lease] = leases;
-            if (lease === undefined || (this.isSettled && taker === this.client)) {
+            if (leases.some((one) => one.waited > 0)) {
+                this.followSettings();
+            }
+            if (lease === undefined || (this.#isTrusted(isWrapped) && taker === this.client)) {
                 return leases;
             }
             const needsCheck = taker.hasKeysOf(this.followSettings().client);
@@ -241,7 +257,10 @@ export class Place {
                 this.#settleAt(this.client);
             }
         } else if (value === undefined && !isInDoubt) {
-            this.#countFailedCheck();
+            // An ACL may forbid `EVAL`.
+            if (!(await this.#followReportedDatabase(awaitReply))) {
+                this.#countFailedCheck();
+            }
         } else if (value !== QUEUED) {
             // A failed read, too, may have cost the client the connection that led to this place.
             await this.#search(name, awaitReply, undefined, value !== undefined && lease.isHeld());

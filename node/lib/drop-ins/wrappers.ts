@@ -10,9 +10,9 @@ import type { Lease } from "../api/lease.js";
 import { onAbort, reasonOf } from "../base/abort.js";
 import { InvalidArgumentError, UnavailableError } from "../base/error.js";
 import { quoted } from "../base/text.js";
-import { isKnownRedisClient, kindOf, type RedisClient, type UntypedFields } from "../redis/clients.js";
+import { kindOf, type RedisClient, type UntypedFields } from "../redis/clients.js";
 import { callWithCallback, inTime, PROBE_TTL, probeBeside } from "../redis/probes.js";
-import { sessionOf, unwatchedSendCommand } from "../redis/sessions.js";
+import { unwatchedSendCommand } from "../redis/sessions.js";
 import { type AnyClient, lockingClient, outageOf, unwrapClient } from "./clients.js";
 import { type Acquire, knownPlaceOf } from "./places.js";
 
@@ -49,8 +49,6 @@ const PROBE_SCRIPT = `return redis.call("SET", KEYS[1], ARGV[1], "PX", ${PROBE_T
 /** The checks that are running or have passed, and the client whose keys they compare with the wrapper's. */
 interface Checks {
     readonly locking: Client;
-    /** How many databases the real client had selected before the checks. */
-    readonly selections: number;
     readonly byCaller: Map<Caller, Promise<void> | "passed">;
 }
 
@@ -62,11 +60,7 @@ function checksOf(wrapper: AnyClient): Checks["byCaller"] {
     const client = unwrapClient(wrapper);
     const locking = lockingClient(client);
     const last = byClient.get(client);
-    const selections = isKnownRedisClient(client) ? sessionOf(client).selections : 0;
-    const ofClient =
-        last?.selections === selections && last.locking.hasKeysOf(locking)
-            ? last
-            : { locking, selections, byCaller: new Map() };
+    const ofClient = last?.locking.hasKeysOf(locking) ? last : { locking, byCaller: new Map() };
     checks.set(wrapper, byClient.set(client, ofClient));
     return ofClient.byCaller;
 }
@@ -81,7 +75,7 @@ export interface Wanted {
 }
 
 /**
- * Runs an acquire in the place where the program's client would lock. The place of a wrapper is left to {@link checkWrappers}.
+ * Runs an acquire in the place where the program's client would lock. The keys of a wrapper are left to {@link checkWrappers}.
  *
  * @param client The result of `lockingClient`.
  * @internal
@@ -93,11 +87,12 @@ export function acquireInPlace(
     { name, hasChosenToken, database }: Wanted,
     acquire: Acquire,
 ): Promise<Lease[]> {
-    const place = knownPlaceOf(given, database);
-    if (place === undefined || place.isSettled || name === undefined || findWrappedMethod(given, caller)) {
+    const place = knownPlaceOf(given, database) ?? knownPlaceOf(unwrapClient(given), database);
+    if (place === undefined || name === undefined) {
         return acquire(client, 0);
     }
-    return place.acquire(name, hasChosenToken, acquire);
+    const isWrapped = !place.isSettled && findWrappedMethod(given, caller) !== undefined;
+    return place.acquire(name, hasChosenToken, isWrapped, acquire);
 }
 
 /**
@@ -185,7 +180,7 @@ async function probe(client: RedisClient, caller: Caller, lock: string, wrapped:
                 "`await connect(redis)` instead, and if that method adds a prefix, `await connect(redis, { prefix })`",
             { lock, cause },
         );
-    const locking = lockingClient(client);
+    let locking = lockingClient(client);
     for (const command of caller.commands) {
         const { key, token } = probeBeside(lock);
         try {
@@ -201,6 +196,12 @@ async function probe(client: RedisClient, caller: Caller, lock: string, wrapped:
             const message = `lock ${quoted(lock)}: the Redis client could not send the check of its own ${wrapped}()`;
             throw new UnavailableError(`${message} (${String(cause)}); try again`, { lock, cause, retryable: true });
         }
+        if (await locking.deleteProbe({ key, token }, outageOf(client))) {
+            continue;
+        }
+        // The client may have selected a database.
+        await knownPlaceOf(unwrapClient(client))?.locate(lock);
+        locking = lockingClient(client);
         if (!(await locking.deleteProbe({ key, token }, outageOf(client)))) {
             throw refusal("does not write the keys that it is given");
         }

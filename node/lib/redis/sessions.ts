@@ -11,14 +11,16 @@ export interface Session {
     selections: number;
     /** The socket of ioredis on which a transaction is open. A new connection has none. */
     transactionSocket?: unknown;
+    /** Whether this kind of client can choose a database that its settings don't show. */
+    readonly needsWatcher: boolean;
+    /** The `sendCommand` that watches the client. The program may have replaced it since. */
+    watcher?: unknown;
 }
 
 type Observer = (session: Session, client: UntypedFields, sent: UntypedFields) => void;
 
 /** The sessions by the methods that watch them: a new proxy has another identity than its client, but the same methods. */
 const sessions = new WeakMap<object, Session>();
-/** The watching methods that have replaced no method of the program. */
-const plainWatchers = new WeakSet<object>();
 
 const SELECTS = /^(select|reset)$/i;
 const CHANGES_SESSION = /^(select|reset|multi|exec|discard)$/i;
@@ -64,42 +66,57 @@ const OBSERVERS: Record<string, Record<string, Observer>> = {
     },
 };
 
-/** Returns the session of a Redis client, and starts to watch it if necessary. @internal */
+/** Returns the session of a Redis client, and starts to watch it unless that would hide a method of the program. @internal */
 export function sessionOf(redis: RedisClient & UntypedFields): Session {
     // node-redis derives its views, such as that of `withTypeMapping`, from `_self`.
     const client: UntypedFields = redis._self ?? redis;
-    const known = sessions.get(Object.getOwnPropertyDescriptor(client, "sendCommand")?.value);
+    const known = sessions.get(client.sendCommand);
     if (known !== undefined) {
         return known;
     }
-    const session = { selections: 0 };
-    for (const [name, observe] of Object.entries(OBSERVERS[kindOf(redis) ?? ""] ?? {})) {
-        if (typeof client[name] === "function") {
+    const observers = Object.entries(OBSERVERS[kindOf(redis) ?? ""] ?? {}).filter(([name]) => name in client);
+    const session: Session = { selections: 0, needsWatcher: observers.length > 0 };
+    if (observers.every(([name]) => isMethodOfClass(client, name))) {
+        for (const [name, observe] of observers) {
             watch(client, name, session, observe);
         }
     }
     return session;
 }
 
+/** Whether a client has a method from its class. An object from `Object.create(client)` has it from that client. */
+function isMethodOfClass(client: UntypedFields, name: string): boolean {
+    const prototype = Object.getPrototypeOf(client) ?? {};
+    // node-redis gives each client the field `select` as an alias.
+    return (
+        Object.hasOwn(prototype, "constructor") && (!Object.hasOwn(client, name) || client[name] === prototype.SELECT)
+    );
+}
+
 function watch(client: UntypedFields, name: string, session: Session, observe: Observer): void {
-    const own = Object.getOwnPropertyDescriptor(client, name)?.value;
     const prototype = Object.getPrototypeOf(client);
+    // The class's method is looked up for each use, as tracing or a test may patch it later.
+    const method = () => prototype[name] ?? prototype.SELECT;
     function watcher(this: UntypedFields, ...args: UntypedFields[]): unknown {
         observe(session, this, args[0] as UntypedFields);
-        // The class's method is looked up for each call, as tracing or a test may patch it later.
-        return (own ?? prototype[name]).apply(this, args);
+        return method().apply(this, args);
     }
-    if (typeof (own ?? prototype?.[name]) === "function") {
-        sessions.set(watcher, session);
-        if (own === undefined) {
-            plainWatchers.add(watcher);
-        }
-        Reflect.defineProperty(client, name, { value: watcher, writable: true, configurable: true });
+    // A test reads the fields of a spy on the class through its client.
+    Object.setPrototypeOf(watcher, new Proxy(Function.prototype, { get: (_, key) => method()[key] }));
+    sessions.set(watcher, session);
+    Reflect.defineProperty(client, name, { value: watcher, writable: true, configurable: true });
+    if (name === "sendCommand") {
+        session.watcher = watcher;
     }
+}
+
+/** Whether a client may send commands that its session does not show. @internal */
+export function evadesWatch(client: UntypedFields, session: Session): boolean {
+    return session.needsWatcher && client.sendCommand !== session.watcher;
 }
 
 /** Returns the `sendCommand` that a client would have without its watch. @internal */
 export function unwatchedSendCommand(client: UntypedFields): unknown {
     const method = client.sendCommand;
-    return plainWatchers.has(method) ? Object.getPrototypeOf(client).sendCommand : method;
+    return sessions.has(method) ? unwatchedSendCommand(Object.getPrototypeOf(client)) : method;
 }

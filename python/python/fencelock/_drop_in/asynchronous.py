@@ -55,6 +55,7 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
             client = self._explicit_client
         elif method := self._wrapped_method():
             client = await self._check_keys_unchanged(method)
+            place = self._selected_place()
         else:
             place = self._find_place()
             if not place.is_settled and self._prepare(place, token):
@@ -66,7 +67,7 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
                 lease = await lock._acquire(limit, None)
                 if (
                     place is None
-                    or (place.is_settled and place.client is client)
+                    or (place.is_settled and place.client is client and not lease.waited)
                     or await self._keep_if_confirmed(
                         lease, self._confirm(lease, token, limit, moves)
                     )
@@ -156,10 +157,14 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
         """Returns the shared client, if it finds a key that the library's client has set."""
         probe = Probe.beside(self._key())
         await self._library_client.set(probe.key, probe.token, nx=True, px=PROBE_EXPIRY_MS)
-        client, arguments = self._client, probe.release_arguments
-        if await self._call_engine(client._native.begin_token_action, *arguments) is None:
-            raise self._changed_key_error(method)
-        return client
+        for is_located in (False, True):
+            if is_located:
+                # The library's client may have selected a database.
+                await self._run_check(self._locate())
+            client, arguments = self._client, probe.release_arguments
+            if await self._call_engine(client._native.begin_token_action, *arguments) is not None:
+                return client
+        raise self._changed_key_error(method)
 
     async def _run_check(self, check: Check[T]) -> T:
         """Runs a check after those of other tasks.

@@ -415,6 +415,11 @@ class DropInBase(Generic[ClientT]):
         # A lock that expires during each check is too short for one, and is not refused for that.
         return place.client._store == store and (lease._native.is_held() or moves == MAX_MOVES)
 
+    def _selected_place(self) -> Place[ClientT] | None:
+        """Returns the place of a wrapped client, if that may leave it during a wait."""
+        place = self._find_place()
+        return place if place.depends_on_connection() else None
+
     def _restless_error(self) -> Exception:
         return self._library_error(
             "ConnectionError",

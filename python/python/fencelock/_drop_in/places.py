@@ -143,7 +143,7 @@ class Place(Generic[ClientT]):
         if read is None or is_own:
             read = self._read = _Read(Call(theirs, "get", name), token, taker)
             self._last_call = read.call
-        is_in_doubt = self._has_missed_lock or self._depends_on_connection()
+        is_in_doubt = self._has_missed_lock or self.depends_on_connection()
         read.call.limit = math.inf if is_in_doubt else limit
         yield read.call
         if read.call.is_overdue or read.call.reply is NO_REPLY:
@@ -153,7 +153,7 @@ class Place(Generic[ClientT]):
             if read.call.is_overdue:
                 return Reading.OVERDUE
             # A failed read may have cost the client the connection that led to this place.
-            return Reading.MISSED if self._depends_on_connection() else Reading.ACCEPTED
+            return Reading.MISSED if self.depends_on_connection() else Reading.ACCEPTED
         self._has_missed_lock = not is_token(read.call.reply, read.token)
         if self._has_missed_lock:
             return Reading.MISSED
@@ -256,7 +256,7 @@ class Place(Generic[ClientT]):
         call = self._last_call
         return call is not None and call.is_overdue and call.is_pending
 
-    def _depends_on_connection(self) -> bool:
+    def depends_on_connection(self) -> bool:
         """Whether the Redis client's next connection may lead to another place.
 
         That is so after `select()`, and while a pool uses connections from before a change of its
@@ -266,7 +266,7 @@ class Place(Generic[ClientT]):
 
     def _settle_at(self, client: ClientT) -> None:
         self.client, self._late_question = client, None
-        self.is_settled = not self._depends_on_connection()
+        self.is_settled = not self.depends_on_connection()
         if self.is_settled:
             self._former = self._read = None
 
@@ -274,7 +274,7 @@ class Place(Generic[ClientT]):
         self._failed_checks += 1
         if self._failed_checks < MAX_FAILED_CHECKS:
             return
-        self.is_settled = not self._depends_on_connection()
+        self.is_settled = not self.depends_on_connection()
         if warns:
             warn_once(
                 f"the Redis client did not answer the check that it uses {self.client.server}; "
@@ -313,6 +313,10 @@ class _SelectCallback:
     def __call__(self, reply: object, **options: object) -> object:
         _note_selection(self._places)
         return reply if self._original is None else self._original(reply, **options)
+
+    def __deepcopy__(self, memo: object) -> _SelectCallback:
+        """Is not copied, like the function that it stands in for."""
+        return self
 
 
 def _note_selection(places: _Places) -> None:

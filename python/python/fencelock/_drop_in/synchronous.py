@@ -64,6 +64,7 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
             client = self._explicit_client
         elif method := self._wrapped_method():
             client = self._check_keys_unchanged(method)
+            place = self._selected_place()
         else:
             place = self._find_place()
             if not place.is_settled and self._prepare(place, token):
@@ -75,7 +76,7 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
                 lease = self._new_lock(client, key, expiry, token, sleep)._take(limit, None)
                 if (
                     place is None
-                    or (place.is_settled and place.client is client)
+                    or (place.is_settled and place.client is client and not lease.waited)
                     or self._keep_if_confirmed(lease, self._confirm(lease, token, limit, moves))
                 ):
                     return self._record_acquire(lease, token)
@@ -163,15 +164,15 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
         """Returns the shared client, if it finds a key that the library's client has set."""
         probe = Probe.beside(self._key())
         self._library_client.set(probe.key, probe.token, nx=True, px=PROBE_EXPIRY_MS)
-        client, arguments = self._client, probe.release_arguments
-        if (
-            self._call_engine(
-                client._native.token_action, client._native.begin_token_action, *arguments
-            )
-            is None
-        ):
-            raise self._changed_key_error(method)
-        return client
+        for is_located in (False, True):
+            if is_located:
+                # The library's client may have selected a database.
+                run_check(self._locate())
+            client = self._client
+            actions = client._native.token_action, client._native.begin_token_action
+            if self._call_engine(*actions, *probe.release_arguments) is not None:
+                return client
+        raise self._changed_key_error(method)
 
     def _keep_if_confirmed(self, lease: LeaseBase, check: Check[bool]) -> bool:
         """Returns whether a new lease passes the check of its place, and releases it if not."""
