@@ -1,27 +1,23 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import {
-	client,
-	eventually,
-	LONG_TTL,
-	LONG_WAIT,
-	PATIENT,
-	RENEWED_TTL,
-	run,
-	serve,
-	server,
-	startServer,
+    client,
+    eventually,
+    LONG_TTL,
+    LONG_WAIT,
+    PATIENT,
+    RENEWED_TTL,
+    run,
+    serve,
+    server,
+    startServer,
 } from "./server.mjs";
 
 serve();
 
 const waiters = async (name: string) => (await client.inspect(name)).waiters;
 
-const released = (name: string) =>
-	eventually(
-		async () => (await client.inspect(name)).holder === null,
-		"the release",
-	);
+const released = (name: string) => eventually(async () => (await client.inspect(name)).holder === null, "the release");
 
 const CONNECT = `import { connect } from "fencelock";
     const client = await connect(undefined, ${JSON.stringify(PATIENT)});
@@ -29,89 +25,80 @@ const CONNECT = `import { connect } from "fencelock";
 
 /** Runs a program, and checks that it exits by itself without errors. */
 async function runToExit(code: string): Promise<void> {
-	const result = await run(server.url, code);
-	assert.deepEqual(
-		[result.code, result.signal, result.errors],
-		[0, null, ""],
-		result.output,
-	);
+    const result = await run(server.url, code);
+    assert.deepEqual([result.code, result.signal, result.errors], [0, null, ""], result.output);
 }
 
 test("an idle client does not keep the process alive", async () => {
-	await runToExit(CONNECT);
+    await runToExit(CONNECT);
 });
 
 test("importing does not wait for DNS", async () => {
-	// Node's report resolves the host name of every open connection.
-	await runToExit(
-		'process.report.getReport = () => { throw new Error("asks DNS"); }; await import("fencelock");',
-	);
+    // Node's report resolves the host name of every open connection.
+    await runToExit('process.report.getReport = () => { throw new Error("asks DNS"); }; await import("fencelock");');
 });
 
 test("a held lease does not keep the process alive, and is released at the exit", async () => {
-	await runToExit(
-		`${CONNECT} globalThis.lease = await client.lock("a", { ttl }).acquire(); lease.signal.onabort = () => {};`,
-	);
-	await released("a");
+    await runToExit(
+        `${CONNECT} globalThis.lease = await client.lock("a", { ttl }).acquire(); lease.signal.onabort = () => {};`,
+    );
+    await released("a");
 });
 
 test("process.exit() releases held leases and cancels pending waits", async () => {
-	const lease = await client.lock("b").acquire();
-	await runToExit(`${CONNECT}
+    const lease = await client.lock("b").acquire();
+    await runToExit(`${CONNECT}
         await client.lock("c", { ttl }).acquire();
         client.lock("b", { ttl }).acquire();
         while ((await client.inspect("b")).waiters === 0);
         client.lock("d", { ttl }).acquire();
         process.exit();`);
-	await eventually(async () => (await waiters("b")) === 0, "the empty queue");
-	await released("c");
-	await released("d");
-	await lease.release();
+    await eventually(async () => (await waiters("b")) === 0, "the empty queue");
+    await released("c");
+    await released("d");
+    await lease.release();
 });
 
 test("the package may be loaded repeatedly, as test frameworks do, and every copy closes at the exit", async () => {
-	await runToExit(`const require = process.getBuiltinModule("node:module").createRequire(process.cwd() + "/a.js");
+    await runToExit(`const require = process.getBuiltinModule("node:module").createRequire(process.cwd() + "/a.js");
         globalThis.leases = [];
         for (let copy = 0; copy < 12; copy++) {
             for (const file of Object.keys(require.cache)) delete require.cache[file];
             const client = await require("fencelock").connect();
             leases.push(await client.lock("copy:" + copy, { ttl: ${LONG_TTL} }).acquire());
         }`);
-	for (const name of ["copy:0", "copy:11"]) {
-		await released(name);
-	}
+    for (const name of ["copy:0", "copy:11"]) {
+        await released(name);
+    }
 });
 
 test("an uncaught error ends the process, and its lease is released", async () => {
-	const result = await run(
-		server.url,
-		`${CONNECT} await client.lock("e", { ttl }).acquire(); throw new Error("its own");`,
-	);
-	assert.equal(result.code, 1);
-	assert.match(result.errors, /its own/);
-	await released("e");
+    const result = await run(
+        server.url,
+        `${CONNECT} await client.lock("e", { ttl }).acquire(); throw new Error("its own");`,
+    );
+    assert.equal(result.code, 1);
+    assert.match(result.errors, /its own/);
+    await released("e");
 });
 
 test("a pending acquire keeps the process alive", async () => {
-	const lease = await client.lock("f").acquire();
-	const running = run(
-		server.url,
-		`${CONNECT} const lease = await client.lock("f").acquire(); console.log("got it");`,
-	);
-	await eventually(async () => (await waiters("f")) === 1, "the queued waiter");
-	// A process that nothing keeps alive would exit within this time.
-	await new Promise((later) => setTimeout(later, 200));
-	assert.equal(await waiters("f"), 1);
-	await lease.release();
-	const result = await running;
-	assert.deepEqual(
-		[result.code, result.output, result.errors],
-		[0, "got it\n", ""],
-	);
+    const lease = await client.lock("f").acquire();
+    const running = run(
+        server.url,
+        `${CONNECT} const lease = await client.lock("f").acquire(); console.log("got it");`,
+    );
+    await eventually(async () => (await waiters("f")) === 1, "the queued waiter");
+    // A process that nothing keeps alive would exit within this time.
+    await new Promise((later) => setTimeout(later, 200));
+    assert.equal(await waiters("f"), 1);
+    await lease.release();
+    const result = await running;
+    assert.deepEqual([result.code, result.output, result.errors], [0, "got it\n", ""]);
 });
 
 test("at SIGTERM, closing with grace lets running work finish, and the process ends", async () => {
-	await runToExit(`${CONNECT}
+    await runToExit(`${CONNECT}
         await client.lock("taken", { ttl }).acquire().then((lease) => lease.detach());
         const waiting = client.lock("taken").acquire().catch(() => {});
         process.once("SIGTERM", () => client.close({ grace: ${LONG_WAIT} }));
@@ -121,11 +108,11 @@ test("at SIGTERM, closing with grace lets running work finish, and the process e
             await waiting;
             lease.check();
         });`);
-	await released("l");
+    await released("l");
 });
 
 test("a log listener that throws does not keep outcomes from waiting callers", async () => {
-	const code = `${CONNECT} const { setLog } = await import("fencelock");
+    const code = `${CONNECT} const { setLog } = await import("fencelock");
         setLog(() => { throw new Error("by the listener"); });
         const alive = setInterval(() => {}, 1000);
         const thrown = new Promise((caught) => process.on("uncaughtException", caught));
@@ -138,44 +125,37 @@ test("a log listener that throws does not keep outcomes from waiting callers", a
         await waits;
         console.log((await thrown).message);
         clearInterval(alive);`;
-	const result = await run("memory:", code);
-	assert.deepEqual([result.code, result.errors], [0, ""]);
-	assert.deepEqual(result.output.trim().split("\n").sort(), [
-		"AcquireTimeoutError",
-		"by the listener",
-	]);
+    const result = await run("memory:", code);
+    assert.deepEqual([result.code, result.errors], [0, ""]);
+    assert.deepEqual(result.output.trim().split("\n").sort(), ["AcquireTimeoutError", "by the listener"]);
 });
 
-for (const kill of [
-	"process.kill(process.pid)",
-	'kill(process.pid, "SIGINT")',
-	"process.kill(process.pid, 9)",
-]) {
-	test(`an exit handler that calls ${kill} leaves no lease behind`, async () => {
-		// The handler and the reference to `kill` are older than the package's own listener.
-		const program = `import { kill } from "node:process";
+for (const kill of ["process.kill(process.pid)", 'kill(process.pid, "SIGINT")', "process.kill(process.pid, 9)"]) {
+    test(`an exit handler that calls ${kill} leaves no lease behind`, async () => {
+        // The handler and the reference to `kill` are older than the package's own listener.
+        const program = `import { kill } from "node:process";
             process.on("exit", () => ${kill});
             const client = await (await import("fencelock")).connect(undefined, ${JSON.stringify(PATIENT)});
             globalThis.lease = await client.lock("killed at the exit", { ttl: ${LONG_TTL} }).acquire();
             process.exit();`;
-		const { signal, errors } = await run(server.url, program);
-		assert.notEqual(signal, null, errors);
-		await released("killed at the exit");
-	});
+        const { signal, errors } = await run(server.url, program);
+        assert.notEqual(signal, null, errors);
+        await released("killed at the exit");
+    });
 }
 
 test("an exit handler that is prepended later, and kills the process, leaves no lease behind", async () => {
-	const program = `${CONNECT}
+    const program = `${CONNECT}
         globalThis.lease = await client.lock("killed first", { ttl: ${LONG_TTL} }).acquire();
         process.prependListener("exit", () => process.kill(process.pid));
         process.exit();`;
-	const { signal, errors } = await run(server.url, program);
-	assert.equal(signal, "SIGTERM", errors);
-	await released("killed first");
+    const { signal, errors } = await run(server.url, program);
+    assert.equal(signal, "SIGTERM", errors);
+    await released("killed first");
 });
 
 test("a lease outlasts an exit handler's signals that don't end the process", async () => {
-	const program = `${CONNECT}
+    const program = `${CONNECT}
         import { spawn } from "node:child_process";
         const lease = await client.lock("signalled at the exit", { ttl }).acquire();
         const child = spawn("cat", { detached: true });
@@ -188,13 +168,13 @@ test("a lease outlasts an exit handler's signals that don't end the process", as
             console.log(lease.isHeld());
         });
         process.exit();`;
-	const { output, errors } = await run(server.url, program);
-	assert.equal(output, "true\n", errors);
+    const { output, errors } = await run(server.url, program);
+    assert.equal(output, "true\n", errors);
 });
 
 test("a lease lasts through a late exit handler although the program measures", async () => {
-	// The package signal-exit runs its handlers in this way, after all listeners.
-	const program = `${CONNECT}
+    // The package signal-exit runs its handlers in this way, after all listeners.
+    const program = `${CONNECT}
         (await import("fencelock")).measurements.subscribe(() => undefined);
         const lease = await client.lock("measured at the exit", { ttl }).acquire(), { emit } = process;
         process.emit = (event, ...rest) => {
@@ -203,28 +183,22 @@ test("a lease lasts through a late exit handler although the program measures", 
             return result;
         };
         process.exit();`;
-	const { output, errors } = await run(server.url, program);
-	assert.equal(output, "true\n", errors);
+    const { output, errors } = await run(server.url, program);
+    assert.equal(output, "true\n", errors);
 });
 
 test("the process exits although its server has died", async () => {
-	const own = await startServer();
-	const code = `${CONNECT} await client.lock("g", { ttl }).acquire(); console.log("held"); process.kill(${own.process.pid}, 9);`;
-	const result = await run(
-		own.url,
-		`${code} process.on("exit", () => console.log("ends"));`,
-	);
-	assert.deepEqual(
-		[result.code, result.signal, result.output],
-		[0, null, "held\nends\n"],
-	);
-	await own.stop();
+    const own = await startServer();
+    const code = `${CONNECT} await client.lock("g", { ttl }).acquire(); console.log("held"); process.kill(${own.process.pid}, 9);`;
+    const result = await run(own.url, `${code} process.on("exit", () => console.log("ends"));`);
+    assert.deepEqual([result.code, result.signal, result.output], [0, null, "held\nends\n"]);
+    await own.stop();
 });
 
 test("a garbage-collected lease is not released: it expires, with a warning", async () => {
-	const result = await run(
-		server.url,
-		`${CONNECT}
+    const result = await run(
+        server.url,
+        `${CONNECT}
         await client.lock("h", { ttl: ${RENEWED_TTL} }).acquire();
         const warning = new Promise((told) => process.on("warning", told));
         const ticking = setInterval(gc, 5);
@@ -234,33 +208,30 @@ test("a garbage-collected lease is not released: it expires, with a warning", as
         console.log((await client.inspect("h")).holders.length > 0);
         const lease = await client.lock("h").acquire();
         await lease.release();`,
-		"--expose-gc",
-		"--no-warnings",
-	);
-	assert.equal(result.code, 0, result.errors);
-	assert.match(result.output, /^FencelockWarning .*discarded.*"h".*\ntrue\n$/);
+        "--expose-gc",
+        "--no-warnings",
+    );
+    assert.equal(result.code, 0, result.errors);
+    assert.match(result.output, /^FencelockWarning .*discarded.*"h".*\ntrue\n$/);
 });
 
 test("a reachable signal keeps its lease from being garbage-collected", async () => {
-	const result = await run(
-		server.url,
-		`${CONNECT}
+    const result = await run(
+        server.url,
+        `${CONNECT}
         const { signal } = await client.lock("i", { ttl }).acquire();
         for (let i = 0; i < 10; i++) { gc(); await new Promise((later) => setTimeout(later, 10)); }
         console.log(signal.aborted, (await client.inspect("i")).holders.length > 0);`,
-		"--expose-gc",
-	);
-	// A collected lease would cause a warning.
-	assert.deepEqual(
-		[result.code, result.output, result.errors],
-		[0, "false true\n", ""],
-	);
+        "--expose-gc",
+    );
+    // A collected lease would cause a warning.
+    assert.deepEqual([result.code, result.output, result.errors], [0, "false true\n", ""]);
 });
 
 test("a using whose body only waits for the loss keeps its lease from being garbage-collected", async () => {
-	const result = await run(
-		server.url,
-		`${CONNECT}
+    const result = await run(
+        server.url,
+        `${CONNECT}
         let leads, reason;
         const lead = ({ signal }) => new Promise((end) => { leads = true; signal.addEventListener("abort", end); });
         client.lock("leader").using(lead).catch((error) => { reason = error.name; });
@@ -269,11 +240,7 @@ test("a using whose body only waits for the loss keeps its lease from being garb
         await client.forceRelease("leader");
         while (reason === undefined) await new Promise((later) => setTimeout(later, 10));
         console.log(reason);`,
-		"--expose-gc",
-	);
-	assert.deepEqual(
-		[result.code, result.output],
-		[0, "LockLostError\n"],
-		result.errors,
-	);
+        "--expose-gc",
+    );
+    assert.deepEqual([result.code, result.output], [0, "LockLostError\n"], result.errors);
 });

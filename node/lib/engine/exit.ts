@@ -9,21 +9,13 @@ import { module } from "#binary";
 import type { Port } from "../native.js";
 
 /** The signals that don't end a process of Node by default. */
-const HARMLESS_SIGNAL =
-	/^SIG(CHLD|CONT|INFO|PIPE|STOP|TSTP|TTIN|TTOU|URG|USR1|WINCH|XFSZ)$/;
+const HARMLESS_SIGNAL = /^SIG(CHLD|CONT|INFO|PIPE|STOP|TSTP|TTIN|TTOU|URG|USR1|WINCH|XFSZ)$/;
 
 function isFatal(signal: number): boolean {
-	// Loaded here, as edge workers may lack this module.
-	const { signals } = (require("node:os") as typeof import("node:os"))
-		.constants;
-	const name = Object.entries(signals).find(
-		([, number]) => number === signal,
-	)?.[0];
-	return (
-		name !== undefined &&
-		!HARMLESS_SIGNAL.test(name) &&
-		process.listenerCount(name) === 0
-	);
+    // Loaded here, as edge workers may lack this module.
+    const { signals } = (require("node:os") as typeof import("node:os")).constants;
+    const name = Object.entries(signals).find(([, number]) => number === signal)?.[0];
+    return name !== undefined && !HARMLESS_SIGNAL.test(name) && process.listenerCount(name) === 0;
 }
 
 /**
@@ -31,48 +23,37 @@ function isFatal(signal: number): boolean {
  * miss a program's `import { kill } from "node:process"`.
  */
 function endBeforeKill(end: () => void): void {
-	const host = process as {
-		_exiting?: boolean;
-		_kill?: (pid: number, signal: number) => number;
-	};
-	const kill = host._kill?.bind(process);
-	if (kill !== undefined) {
-		host._kill = (pid, signal) => {
-			// Signal 0 tests that the target exists. The group `-process.pid` only does if this process leads it.
-			if (
-				host._exiting &&
-				[0, process.pid].includes(Math.abs(pid)) &&
-				isFatal(signal) &&
-				kill(pid, 0) === 0
-			) {
-				end();
-			}
-			return kill(pid, signal);
-		};
-	}
+    const host = process as { _exiting?: boolean; _kill?: (pid: number, signal: number) => number };
+    const kill = host._kill?.bind(process);
+    if (kill !== undefined) {
+        host._kill = (pid, signal) => {
+            // Signal 0 tests that the target exists. The group `-process.pid` only does if this process leads it.
+            if (host._exiting && [0, process.pid].includes(Math.abs(pid)) && isFatal(signal) && kill(pid, 0) === 0) {
+                end();
+            }
+            return kill(pid, signal);
+        };
+    }
 }
 
 /** Closes a port's clients at the exit. All copies of the package share one hook: tests load it often, and Node warns above ten listeners. @internal */
 export function endAtExit(port: Port): void {
-	const lastsThroughHandlers =
-		module === "native" && process.platform !== "win32";
-	const key = Symbol.for(
-		lastsThroughHandlers ? "fencelock.lastingPorts" : "fencelock.ports",
-	);
-	const shared = process as unknown as Record<symbol, Set<Port> | undefined>;
-	if (shared[key] === undefined) {
-		const ports = new Set<Port>();
-		shared[key] = ports;
-		const end = () => {
-			for (const port of ports) {
-				port.end();
-			}
-		};
-		if (lastsThroughHandlers) {
-			endBeforeKill(end);
-		} else {
-			process.on("exit", end);
-		}
-	}
-	shared[key].add(port);
+    const lastsThroughHandlers = module === "native" && process.platform !== "win32";
+    const key = Symbol.for(lastsThroughHandlers ? "fencelock.lastingPorts" : "fencelock.ports");
+    const shared = process as unknown as Record<symbol, Set<Port> | undefined>;
+    if (shared[key] === undefined) {
+        const ports = new Set<Port>();
+        shared[key] = ports;
+        const end = () => {
+            for (const port of ports) {
+                port.end();
+            }
+        };
+        if (lastsThroughHandlers) {
+            endBeforeKill(end);
+        } else {
+            process.on("exit", end);
+        }
+    }
+    shared[key].add(port);
 }
