@@ -28,7 +28,8 @@ install_locked() (
     awk -v names="^($2)==" '/^[a-z]/ { is_wanted = $0 ~ names } is_wanted' python/requirements-dev.lock >"$list"
     ! cmp -s "$list" "$list.installed" || exit 0
     say "installing $1 from python/requirements-dev.lock"
-    quiet pip_install --no-compile --require-hashes -r "$list" || fail "pip could not install $list"
+    # The list is complete. If pip 23.2 resolves it, an extra such as `coverage[toml]` gets the newest version, without a hash.
+    quiet pip_install --no-compile --no-deps --require-hashes -r "$list" || fail "pip could not install $list"
     cp "$list" "$list.installed"
 )
 
