@@ -30,7 +30,7 @@ pub(crate) enum Command<'a> {
     ReleaseSet { set: SetId, end: SetEnd, limit: Option<Duration> },
     /// Renews a lease now, for its full TTL.
     Renew(LeaseId),
-    /// CountedIn a lease's job as done, so that no other client runs it again.
+    /// Marks a lease's job as done, so that no other client runs it again.
     MarkDone(LeaseId),
     /// Ends a lease, and leaves its lock taken for this long.
     #[cfg(not(target_family = "wasm"))]

@@ -236,7 +236,7 @@ impl Client {
                     }
                 }
                 Action::Cancel { request_id, reply_to } => {
-                    self.cancel_attempt(request_id, reply_to)
+                    self.cancel_attempt(request_id, reply_to);
                 }
                 Action::Shutdown { until } => {
                     self.phase = Phase::Flushing(until);
