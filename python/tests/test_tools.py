@@ -42,9 +42,12 @@ client = fencelock.connect("memory:")
 """
 
 TESTS = f"""
-import threading
+import logging, threading
 import fencelock, pytest
 from shop import client
+
+# The summary of the losses may be logged at the exit, when pytest captures nothing.
+logging.getLogger("fencelock").addHandler(logging.NullHandler())
 
 def test_errors_have_the_classes_that_the_program_sees():
     lease = client.lock("a").acquire()
