@@ -325,9 +325,31 @@ test("a wrapped client is checked again after a raw SELECT", async (t) => {
 test("a selected database is followed although the client may not run EVAL", async (t) => {
     const redis = await createClient({ url: server.url }).connect();
     t.after(() => redis.destroy());
-    t.mock.method(redis, "eval", () => Promise.reject(new Error("NOPERM")));
+    t.mock.method(redis, "EVAL", () => Promise.reject(new Error("NOPERM")));
     await redis.select(3);
     await lockOnce(redis, "no-eval", 3);
+});
+
+test("the check does not call a program's stub of node-redis's eval", async (t) => {
+    const redis = await createClient({ url: server.url }).connect();
+    t.after(() => redis.destroy());
+    const stub = t.mock.method(redis, "eval", () => Promise.resolve(42));
+    await redis.select(3);
+    await lockOnce(redis, "stubbed", 3);
+    assert.equal(stub.mock.callCount(), 0);
+});
+
+test("a first lock that is taken only in the database of the settings is free", async (t) => {
+    await server.command("SET mutex:elsewhere other");
+    for (const acquire of [
+        (redis: Redis) => new Redlock([redis], ONCE).acquire(["mutex:elsewhere"], LONG_TTL),
+        (redis: Redis) => new Mutex(redis, "elsewhere", { acquireAttemptsLimit: 1, refreshInterval: 0 }).acquire(),
+    ]) {
+        const redis = await open(t);
+        await redis.call("SELECT", 3);
+        await acquire(redis);
+        assert.equal(await redis.del("mutex:elsewhere"), 1);
+    }
 });
 
 test("a waiter follows the first selection of a client that has locked before", async (t) => {

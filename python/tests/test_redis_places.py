@@ -72,6 +72,31 @@ def test_a_selected_database_is_followed(
 
 
 @every_library
+def test_a_first_lock_that_is_taken_only_in_the_named_database_is_free(
+    library: str, own_server: Server, theirs: Any
+) -> None:
+    async def main() -> None:
+        async with opened(library, own_server.port) as (client, _):
+            await done(client.select(3))
+            assert await done(drop_in_of(library)(client, "a", TIMEOUT).acquire(blocking=False))
+
+    theirs.set("a", "other")
+    asyncio.run(main())
+    assert databases_with(own_server, "a") == [0, 3]
+
+
+@pytest.mark.parametrize("of_class", [False, True])
+def test_the_check_uses_up_no_reply_of_a_stubbed_get(
+    of_class: bool, own_server: Server, theirs: Any
+) -> None:
+    theirs.select(3)
+    stub = mock.patch.object(redis.Redis if of_class else theirs, "get", side_effect=[b"page"])
+    with stub, UNTYPED(theirs, "a", TIMEOUT):
+        assert theirs.get("cache") == b"page"
+        assert databases_with(own_server, "a") == [3]
+
+
+@every_library
 def test_a_selected_database_is_left_with_its_connection(library: str, own_server: Server) -> None:
     async def main() -> None:
         async with opened(library, own_server.port) as (theirs, _):
@@ -287,9 +312,8 @@ def test_a_patched_library_that_renames_keys_is_refused(method: str, theirs: Any
 
 
 @pytest.mark.parametrize("reply", [None, mock.DEFAULT, redis.ResponseError("NOPERM")], ids=str)
-@pytest.mark.parametrize("method", ["get", "execute_command"])
-def test_a_failed_or_stale_read_refuses_nothing(method: str, reply: object, theirs: Any) -> None:
-    with mock.patch.object(redis.Redis, method, side_effect=[reply] * 100) as spy:
+def test_a_failed_or_stale_read_refuses_nothing(reply: object, theirs: Any) -> None:
+    with mock.patch.object(redis.Redis, "execute_command", side_effect=[reply] * 100) as spy:
         for _ in range(10):
             with UNTYPED(theirs, "a", TIMEOUT):
                 pass
@@ -474,11 +498,11 @@ def test_a_task_that_is_cancelled_during_the_check_frees_its_lock(own_server: Se
     async def main() -> None:
         is_reading = asyncio.Event()
 
-        async def get(*_: object) -> None:
+        async def send(*_: object, **_options: object) -> None:
             is_reading.set()
             await asyncio.Event().wait()
 
-        with mock.patch.object(redis.asyncio.Redis, "get", get):
+        with mock.patch.object(redis.asyncio.Redis, "execute_command", send):
             theirs = redis.asyncio.Redis(host=HOST, port=own_server.port)
             task = asyncio.create_task(fencelock.redis.asyncio.Lock(theirs, "a").acquire())
             await is_reading.wait()

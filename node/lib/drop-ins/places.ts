@@ -10,7 +10,7 @@
 import type { Client } from "../api/client.js";
 import type { Lease } from "../api/lease.js";
 import { clientInDatabase, clientOf } from "../api/shared-clients.js";
-import { InvalidArgumentError, UnavailableError } from "../base/error.js";
+import { AcquireTimeoutError, InvalidArgumentError, UnavailableError } from "../base/error.js";
 import { quoted } from "../base/text.js";
 import { warn } from "../engine/log.js";
 import { kindOf, type RedisClient, selectedDatabase, type UntypedFields } from "../redis/clients.js";
@@ -178,7 +178,21 @@ export class Place {
         let waited = 0;
         for (let moves = 0; moves <= MAX_MOVES; moves++) {
             const taker = this.client;
-            const leases = await acquire(taker, waited);
+            let leases: Lease[];
+            try {
+                leases = await acquire(taker, waited);
+            } catch (error) {
+                // In an unchecked place, the lock that is taken may not be the Redis client's.
+                if (!(error instanceof AcquireTimeoutError) || this.#isProven || isWrapped) {
+                    throw error;
+                }
+                await this.locate(name);
+                if (taker.hasKeysOf(this.client)) {
+                    throw error;
+                }
+                waited = Number.POSITIVE_INFINITY;
+                continue;
+            }
             const [lease] = leases;
             if (leases.some((one) => one.waited > 0)) {
                 this.followSettings();

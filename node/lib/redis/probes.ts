@@ -109,7 +109,8 @@ async function runScript(given: RedisClient, script: string, key: string, args: 
         return await callWithCallback(client, "eval", [script, 1, key, ...args]);
     }
     if (!kind?.startsWith("ioredis")) {
-        return await modernOf(client).eval(script, { keys: [key], arguments: args });
+        // Programs use this command in lower case, so their tests may have stubbed that name.
+        return await modernOf(client).EVAL(script, { keys: [key], arguments: args });
     }
     if (client.status !== "wait") {
         return await client.eval(script, 1, key, ...args);

@@ -64,7 +64,14 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
         try:
             for moves in range(MAX_MOVES + 1):
                 lock = self._new_lock(client, key, expiry, token, sleep)
-                lease = await lock._acquire(limit, None)
+                try:
+                    lease = await lock._acquire(limit, None)
+                except AcquireTimeoutError:
+                    is_unchecked = place is not None and place.is_unchecked
+                    if is_unchecked and await self._run_check(self._was_elsewhere(client)):
+                        client, limit = self._client, 0
+                        continue
+                    return False
                 if (
                     place is None
                     or (place.is_settled and place.client is client and not lease.waited)
@@ -75,8 +82,6 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
                     return self._record_acquire(lease, token)
                 client, limit = self._client, limit and max(limit - lease.waited, 0)
             raise self._restless_error()
-        except AcquireTimeoutError:
-            return False
         except FencelockError as error:
             raise await self._failure(error) from error
 

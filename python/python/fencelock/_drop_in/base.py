@@ -381,10 +381,16 @@ class DropInBase(Generic[ClientT]):
     def _needs_probe(self, token: object) -> bool:
         """Whether reading the lock through the library's client would not prove its place.
 
-        The old library may hold the lock elsewhere with the same chosen token. And a patch of the
-        library's `set` need not apply to `get`.
+        The old library may hold the lock elsewhere with the same chosen token. A patch of the
+        library's `set` need not apply to `get`. And a replaced `get` may be a test's stub, whose
+        replies are meant for the program.
         """
-        return token is not None or is_patched(client_behind(self._library_client), "set")
+        theirs = client_behind(self._library_client)
+        return (
+            token is not None
+            or is_patched(theirs, "set", "get")
+            or "get" in getattr(theirs, "__dict__", ())
+        )
 
     def _prepare(self, place: Place[ClientT], token: object) -> bool:
         """Updates an unsettled place, and returns whether a search has to precede the acquire."""
@@ -414,6 +420,11 @@ class DropInBase(Generic[ClientT]):
             return False
         # A lock that expires during each check is too short for one, and is not refused for that.
         return place.client._store == store and (lease._native.is_held() or moves == MAX_MOVES)
+
+    def _was_elsewhere(self, client: ClientT) -> Check[bool]:
+        """Returns whether the lock that `client` found taken is not the library client's."""
+        yield from self._locate()
+        return self._client._store != client._store
 
     def _selected_place(self) -> Place[ClientT] | None:
         """Returns the place of a wrapped client, if that may leave it during a wait."""

@@ -95,6 +95,11 @@ class Place(Generic[ClientT]):
         """The server and the database that the Redis client's settings name."""
         return self._named.server
 
+    @property
+    def is_unchecked(self) -> bool:
+        """Whether only the Redis client's settings speak for this place."""
+        return not self.is_settled and not self.depends_on_connection()
+
     def note_selection(self) -> None:
         """Records a `SELECT` on one of the connections, which any later command may take."""
         self._has_selected = self.has_new_selection = self._can_check

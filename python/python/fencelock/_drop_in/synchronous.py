@@ -72,8 +72,14 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
             client = place.client
         try:
             for moves in range(MAX_MOVES + 1):
-                # Until `_record_acquire` returns, Ctrl-C drops the lease, which releases it.
-                lease = self._new_lock(client, key, expiry, token, sleep)._take(limit, None)
+                try:
+                    # Until `_record_acquire` returns, Ctrl-C drops the lease, which releases it.
+                    lease = self._new_lock(client, key, expiry, token, sleep)._take(limit, None)
+                except AcquireTimeoutError:
+                    if place and place.is_unchecked and run_check(self._was_elsewhere(client)):
+                        client, limit = self._client, 0
+                        continue
+                    return False
                 if (
                     place is None
                     or (place.is_settled and place.client is client and not lease.waited)
@@ -82,8 +88,6 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
                     return self._record_acquire(lease, token)
                 client, limit = self._client, limit and max(limit - lease.waited, 0)
             raise self._restless_error()
-        except AcquireTimeoutError:
-            return False
         except FencelockError as error:
             raise self._failure(error) from error
 
