@@ -159,6 +159,8 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("cluster", 9_701_505, "the checks gave a late waiter no time for the cancel at its turn"),
     ("cluster", 9_702_105, "the checks missed that a rotation alone can fail a renewal"),
     ("pooler", 9_703_818, "a closing client did not retry a cancel that a rotation had failed"),
+    ("redis", 306_821_182, "a set kept its turns after a retry that it shared with another call"),
+    ("proxy", 306_825_554, "a set kept its turns after a retry that it shared with another call"),
 ];
 
 #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{Duty, LaneOutput, LaneUser};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
-use crate::base::expiry::ExpirySupport;
+use crate::base::expiry::{ExpirySupport, TokenAction};
 use crate::base::ids::{CallId, LeaseId, ListenerId, LoopId};
 use crate::base::options::{ClientOptions, LockOptions};
 use crate::base::sync::Mutex;
@@ -15,7 +15,7 @@ use crate::base::token::Token;
 use crate::client::flow::Sizes;
 use crate::client::{
     AcquireParams, Client, Command, Lock, LockDefaults, Outcome, Output, Route, Settings,
-    TokenRequest, Tokens,
+    TokenRequest, TokenSetRequest, Tokens,
 };
 use crate::decisions::attempt::WaitLimit;
 use crate::protocol::factory::AnyProtocol;
@@ -56,7 +56,7 @@ impl Protocol for Backend {
             expiries,
             inspects_in_bulk: false,
             expires_leases: true,
-            max_set_size: 1,
+            max_set_size: 10,
             check_options,
         }
     }
@@ -473,6 +473,32 @@ fn a_call_keeps_its_time_limit_behind_one_without_a_response() {
     let call = test.start(Command::Acquire(&lock, params), LOOP);
     let has_failed = |output: &Output| matches!(output, Output::Ended(of, Err(_)) if *of == call);
     assert!(test.advance(100).iter().any(has_failed));
+}
+
+#[test]
+fn sets_whose_retries_share_a_request_block_no_later_call() {
+    let mut test = Test::new(LaneUser::Loop(LoopId(1)));
+    let token = Token::from_bits(1);
+    for names in [["c", "d"], ["a", "b"]] {
+        let locks = names.map(|name| (name, token.as_bytes()));
+        let request = TokenSetRequest { locks: &locks, action: TokenAction::Release, outage: None };
+        test.start(Command::ByTokens(request), LOOP);
+    }
+    let respond = |test: &mut Test, count, response: Result<Response>| {
+        test.outputs();
+        let requests = std::mem::take(&mut test.script.lock().shared);
+        assert_eq!(requests.len(), count);
+        for (id, _) in requests {
+            let event = Event::Response { id, response: response.clone(), is_last: true };
+            test.script.lock().events.push_back(event);
+        }
+        test.outputs();
+    };
+    respond(&mut test, 2, Err(Error::unavailable("the connection broke")));
+    test.advance(1000);
+    respond(&mut test, 1, Ok(Response::Each(vec![Ok(Response::Released(Released::Freed)); 4])));
+    test.acquire(LOOP);
+    assert_eq!(test.script.lock().on_lane.len(), 1, "the acquire waits for a call that has ended");
 }
 
 const BUSY: Response = Response::Attempt(Answer::Busy { retry_at: Moment::NEVER });

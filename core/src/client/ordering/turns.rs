@@ -330,18 +330,16 @@ impl Turns {
 
     /// Handles the response to a request of a call that [has parts](Self::has_parts). A part that was
     /// sent keeps its turn until the call ends.
-    pub(in crate::client) fn end_part(
-        &mut self,
-        id: RequestId,
-        call: CallId,
-        has_call_ended: bool,
-    ) {
-        if has_call_ended {
-            for part in self.by_token_set.remove(&call).into_iter().flatten() {
-                self.end(part);
-            }
-        } else if self.all.get(&id).is_some_and(|turn| matches!(turn.stage, Stage::Unsent { .. })) {
+    pub(in crate::client) fn end_part(&mut self, id: RequestId) {
+        if self.all.get(&id).is_some_and(|turn| matches!(turn.stage, Stage::Unsent { .. })) {
             self.end(id);
+        }
+    }
+
+    /// Ends the turns of the parts of a call that has ended, if it has any.
+    pub(in crate::client) fn end_all_parts(&mut self, call: CallId) {
+        for part in self.by_token_set.remove(&call).into_iter().flatten() {
+            self.end(part);
         }
     }
 

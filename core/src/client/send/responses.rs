@@ -35,11 +35,12 @@ impl Client {
                 if let Some(timer) = timer {
                     self.machine.request_ended(timer, &response, self.now);
                 }
-                let for_turn = (!self.order.turns.is_empty()).then(|| reply_to.first().clone());
+                let for_turn = (!self.order.turns.is_empty()).then(|| reply_to.clone());
                 let servers = |lock: &str| self.protocol.status(lock);
                 self.machine.handle_response(reply_to, response, &servers, self.now);
                 if let Some(reply_to) = for_turn {
-                    self.end_turn(id, &reply_to);
+                    self.end_turn(id, reply_to.first());
+                    self.end_turns_of_sets(&reply_to);
                 }
             }
             Receiver::Query(call, query) => self.handle_query_response(call, *query, response),
@@ -87,10 +88,7 @@ impl Client {
     fn end_turn(&mut self, id: RequestId, reply_to: &ReplyTo) {
         let turns = &mut self.order.turns;
         let next = match *reply_to {
-            ReplyTo::Token(member) if turns.has_parts(member.call) => {
-                let has_ended = self.machine.token_set_size(member.call).is_none();
-                return turns.end_part(id, member.call, has_ended);
-            }
+            ReplyTo::Token(member) if turns.has_parts(member.call) => return turns.end_part(id),
             ReplyTo::Token(member) => self.machine.next_token_request(member.call),
             ReplyTo::Attempt { caller, .. } | ReplyTo::Replicate { caller, .. }
                 if turns.covers_set(id) =>
@@ -102,6 +100,18 @@ impl Client {
         match next {
             Some(next) => turns.transfer(id, next),
             None => _ = turns.end(id),
+        }
+    }
+
+    /// Ends the turns of each call on a set by its owner tokens that a response has completed. One
+    /// response can complete several calls, as retries that are due together share a request.
+    fn end_turns_of_sets(&mut self, reply_to: &ReplyTo) {
+        for member in reply_to.members() {
+            if let ReplyTo::Token(member) = member
+                && self.machine.token_set_size(member.call).is_none()
+            {
+                self.order.turns.end_all_parts(member.call);
+            }
         }
     }
 }

@@ -83,6 +83,11 @@ impl ReplyTo {
     pub(crate) fn first(&self) -> &Self {
         if let Self::Part(members) = self { members.first().unwrap_or(self) } else { self }
     }
+
+    /// The receivers of the results for all of the request's locks. They can belong to several calls.
+    pub(crate) fn members(&self) -> &[Self] {
+        if let Self::Part(members) = self { members } else { std::slice::from_ref(self) }
+    }
 }
 
 /// The information about the servers that a machine needs from its host.
