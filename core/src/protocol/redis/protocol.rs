@@ -245,6 +245,12 @@ impl CommandBuilder {
         commands
     }
 
+    /// The id by which a lock's record recognises this client's late and repeated requests. It omits
+    /// the hash tag, which changes when the channel's slot or the lock moves to another node.
+    fn sender(&self) -> &str {
+        self.client.split_once('{').map_or(&self.client, |(id, _)| id)
+    }
+
     /// The client id for a listener. To the server, each connection that listens is a client of its
     /// own, with its own channel and heartbeats.
     pub(super) fn listener(&self, number: ListenerId) -> Cow<'_, str> {
@@ -319,7 +325,7 @@ impl CommandBuilder {
             self.granting_call(scripts::expire(), &request.name, EXCLUSIVE_KEYS)
         };
         call.command.arg(request.value.as_bytes()).arg(action).arg(itoa::Buffer::new().format(ms));
-        call.command.arg(&self.client).number(number);
+        call.command.arg(self.sender()).number(number);
         if let Some(fence) = expire_limit(request) {
             call.command.number(fence);
         }

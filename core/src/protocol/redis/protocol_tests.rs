@@ -56,6 +56,24 @@ fn the_prefix_is_part_of_every_key() {
 }
 
 #[test]
+fn a_retried_addition_is_the_same_request_after_the_channel_has_moved() {
+    let request = Arc::new(ExpiryRequest {
+        name: "x".into(),
+        value: b"value"[..].into(),
+        change: Change::Add { ms: 500, number: 1 },
+        limit: Limit::None,
+    });
+    let requests = |client: &str| {
+        let commands = CommandBuilder::new(client, "");
+        let set = commands.expire_set(std::slice::from_ref(&request), false).unwrap();
+        [commands.expire(&request, false), set]
+            .map(|call| call.command.args().map(<[u8]>::to_vec).collect::<Vec<_>>())
+    };
+    assert_eq!(requests("c{3}"), requests("c{7}"));
+    assert_ne!(requests("c{3}"), requests("d{3}"));
+}
+
+#[test]
 fn a_message_counts_only_when_it_is_whole_and_ours() {
     let token = Token::generate().unwrap();
     let token_text = String::from_utf8(token.as_bytes().to_vec()).unwrap();

@@ -112,7 +112,7 @@ impl CommandBuilder {
         };
         let (action, _, number) = expire_action(first);
         let scope = if first.change.sets_expiry() { "all" } else { "each" };
-        call.command.arg(action).arg(&self.client).number(number).arg(scope);
+        call.command.arg(action).arg(self.sender()).number(number).arg(scope);
         for request in requests {
             let (_, ms, _) = expire_action(request);
             call.command.arg(request.value.as_bytes()).arg(itoa::Buffer::new().format(ms));
