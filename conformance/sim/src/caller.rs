@@ -549,6 +549,20 @@ impl Caller {
                 }
             }
         }
+        // After its time limit, a set with a fixed expiry still tries each remaining lock once. A fault
+        // can delay each of those requests.
+        if let (Step::Acquire, Some((task, began)), Some(call)) =
+            (self.step, &self.task, &mut self.call)
+            && let (Wait::For(time), Some(_)) = (task.wait, task.settings.expiry)
+            && task.names.len() > 1
+        {
+            let subject = Subject { client: self.id.client, lock: &task.names[0], shard: None };
+            if cx.io.disturbances.affecting(subject, *began + time, now).count() > 0 {
+                let requests = u32::try_from(task.names.len()).unwrap_or(1);
+                let timeout = RESPONSE_TIMEOUT.min(task.ttl);
+                call.deadline = call.deadline.max(*began + time + timeout * requests + SLACK);
+            }
+        }
         // Closing a client ends its waits at once.
         let is_ended = self.step == Step::Acquire && process.is_closing();
         let is_late = |call: &Call| call.result.is_none() && (call.deadline <= now || is_ended);

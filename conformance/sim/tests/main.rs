@@ -161,6 +161,10 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("pooler", 9_703_818, "a closing client did not retry a cancel that a rotation had failed"),
     ("redis", 306_821_182, "a set kept its turns after a retry that it shared with another call"),
     ("proxy", 306_825_554, "a set kept its turns after a retry that it shared with another call"),
+    ("cluster", 362_826_715, "a retried addition counted twice after the channel's slot had moved"),
+    ("redis", 362_783_080, "the checks missed that a try looks up its job before it gives up"),
+    ("pooler", 362_832_016, "the checks gave a set's last attempts the time of one request"),
+    ("cluster", 362_838_321, "the checks missed that a forced release keeps a silent connection"),
 ];
 
 #[test]

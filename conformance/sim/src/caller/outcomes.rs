@@ -200,8 +200,10 @@ impl Caller {
         let may_be_spent = cx.history.acquires.placed_at(self.id).is_some()
             && faults.clone().any(|one| one.breaks_exclusion && self.called <= one.until);
         drop(faults);
-        // If two leases of a try end before it returns, its second resume fails without a request.
-        let has_given_up = self.called == now && self.resumes >= 2;
+        // If two leases of a try end before it returns, its second resume makes no attempt. It only
+        // asks whether a `once` job is done.
+        let is_once = self.task.as_ref().is_some_and(|(task, _)| task.tick.is_some());
+        let has_given_up = self.resumes >= 2 && (self.called == now || is_once);
         let is_token = self.task.as_ref().is_some_and(|(task, _)| task.settings.expiry.is_some());
         let extended = cx.history.holding(self.id, &lock).filter(|_| self.step == Step::Extend);
         let (rule, problem) = match (result, self.released.as_ref(), extended) {
