@@ -352,6 +352,19 @@ test("a first lock that is taken only in the database of the settings is free", 
     }
 });
 
+test("a refused first lock follows the check of another call", async (t) => {
+    await server.command("SET refused other");
+    const redis = await open(t);
+    await redis.call("SELECT", 3);
+    const redlock = new Redlock([redis], ONCE);
+    // The second call's check ends while the first call waits in the database of the settings.
+    await Promise.all([
+        redlock.acquire(["refused"], LONG_TTL, { retryCount: 1, retryDelay: 500, retryJitter: 0 }),
+        redlock.acquire(["checked"], LONG_TTL),
+    ]);
+    assert.equal(await redis.del("refused", "checked"), 2);
+});
+
 test("a waiter follows the first selection of a client that has locked before", async (t) => {
     const nodeRedis = await createClient({ url: server.url }).connect();
     t.after(() => nodeRedis.destroy());

@@ -85,6 +85,30 @@ def test_a_first_lock_that_is_taken_only_in_the_named_database_is_free(
     assert databases_with(own_server, "a") == [0, 3]
 
 
+@every_library
+def test_a_refused_first_lock_follows_the_check_of_another_call(
+    library: str, own_server: Server, theirs: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def main() -> None:
+        async with opened(library, own_server.port) as (client, _):
+            await done(client.select(3))
+            lock = drop_in_of(library)(client, "a", TIMEOUT)
+            new_lock = lock._new_lock
+
+            def move_first(*args: Any) -> Any:
+                # Another call's check ends after this call has chosen its place.
+                place = lock._find_place()
+                place._select(3, *place._in_database(client.connection_pool, 3))
+                return new_lock(*args)
+
+            monkeypatch.setattr(lock, "_new_lock", move_first)
+            assert await done(lock.acquire(blocking=False))
+
+    theirs.set("a", "other")
+    asyncio.run(main())
+    assert databases_with(own_server, "a") == [0, 3]
+
+
 @pytest.mark.parametrize("of_class", [False, True])
 def test_the_check_uses_up_no_reply_of_a_stubbed_get(
     of_class: bool, own_server: Server, theirs: Any

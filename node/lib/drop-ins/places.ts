@@ -177,13 +177,14 @@ export class Place {
         }
         let waited = 0;
         for (let moves = 0; moves <= MAX_MOVES; moves++) {
-            const taker = this.client;
+            // Another call's check may move the place during the attempt.
+            const [taker, wasProven] = [this.client, this.#isProven];
             let leases: Lease[];
             try {
                 leases = await acquire(taker, waited);
             } catch (error) {
                 // In an unchecked place, the lock that is taken may not be the Redis client's.
-                if (!(error instanceof AcquireTimeoutError) || this.#isProven || isWrapped) {
+                if (!(error instanceof AcquireTimeoutError) || wasProven || isWrapped) {
                     throw error;
                 }
                 await this.locate(name);

@@ -51,6 +51,7 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
                 await super().acquire(blocking, blocking_timeout, token)
             )
         place: Place[Client] | None = None
+        is_unchecked = False
         if self._explicit_client is not None:
             client = self._explicit_client
         elif method := self._wrapped_method():
@@ -60,6 +61,8 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
             place = self._find_place()
             if not place.is_settled and self._prepare(place, token):
                 await self._run_check(self._require_place())
+            # Another task's check may move the place during the attempt.
+            is_unchecked = not place.is_settled and place.is_unchecked
             client = place.client
         try:
             for moves in range(MAX_MOVES + 1):
@@ -67,9 +70,8 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
                 try:
                     lease = await lock._acquire(limit, None)
                 except AcquireTimeoutError:
-                    is_unchecked = place is not None and place.is_unchecked
                     if is_unchecked and await self._run_check(self._was_elsewhere(client)):
-                        client, limit = self._client, 0
+                        client, limit, is_unchecked = self._client, 0, False
                         continue
                     return False
                 if (

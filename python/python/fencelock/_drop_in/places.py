@@ -250,6 +250,8 @@ class Place(Generic[ClientT]):
         self._count_failed_check()
 
     def _select(self, database: int, server: Server, client: ClientT) -> None:
+        # A thread that no longer finds the place unchecked must already find the new client.
+        self.client = client
         self._selected_server, self._selected, self._former = server, database, None
         self._has_missed_lock = False
         if client._store != self._named._store:

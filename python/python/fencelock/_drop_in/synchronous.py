@@ -60,6 +60,7 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
                 super().acquire(sleep, blocking, blocking_timeout, token)
             )
         place: Place[Client] | None = None
+        is_unchecked = False
         if self._explicit_client is not None:
             client = self._explicit_client
         elif method := self._wrapped_method():
@@ -69,6 +70,8 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
             place = self._find_place()
             if not place.is_settled and self._prepare(place, token):
                 run_check(self._require_place())
+            # Read this first, as another thread's check may move the place at any time.
+            is_unchecked = not place.is_settled and place.is_unchecked
             client = place.client
         try:
             for moves in range(MAX_MOVES + 1):
@@ -76,8 +79,8 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
                     # Until `_record_acquire` returns, Ctrl-C drops the lease, which releases it.
                     lease = self._new_lock(client, key, expiry, token, sleep)._take(limit, None)
                 except AcquireTimeoutError:
-                    if place and place.is_unchecked and run_check(self._was_elsewhere(client)):
-                        client, limit = self._client, 0
+                    if is_unchecked and run_check(self._was_elsewhere(client)):
+                        client, limit, is_unchecked = self._client, 0, False
                         continue
                     return False
                 if (
