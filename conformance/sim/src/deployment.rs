@@ -184,6 +184,8 @@ pub struct Profile {
     pub waits_for_replicas: bool,
     /// Whether the time to notice a silent connection grows with the TTL.
     pub notices_silence_late: bool,
+    /// Whether a client keeps a silent connection open for the response to a forced release.
+    pub keeps_silent_connections: bool,
     /// How a waiter learns that it is its turn.
     pub handover: Handover,
 }

@@ -253,13 +253,21 @@ impl World<'_> {
     fn force_release(&mut self, client: usize, lock: &'static str) {
         let now = self.io.now;
         self.hosts[client].force_release(lock, now);
+        if !self.profile.keeps_silent_connections {
+            return;
+        }
         // A forced release must not be retried, so its client keeps a silent connection open for the
         // response. TCP then also delivers the other requests that were lost on that connection.
         let is_loss = |hold: &&Hold| hold.kind == HoldKind::Loss && hold.client == Some(client);
         let losses = self.io.network.holds.iter().filter(is_loss);
         if let Some(until) = losses.map(|hold| hold.until).max().filter(|until| now < *until) {
-            let late = Disturbance { from: now, until, delays_requests: true, ..<_>::default() };
-            self.io.disturb(Disturbance { client: Some(client), ..late });
+            self.io.disturb(Disturbance {
+                from: now,
+                until,
+                client: Some(client),
+                delays_requests: true,
+                ..Disturbance::default()
+            });
         }
     }
 }

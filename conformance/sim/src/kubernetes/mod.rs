@@ -203,6 +203,7 @@ impl Deployment for Kubernetes {
             recovery: ms(8_000),
             waits_for_replicas: false,
             notices_silence_late: true,
+            keeps_silent_connections: false,
             handover: Handover::Watch,
         }
     }

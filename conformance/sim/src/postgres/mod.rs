@@ -141,6 +141,7 @@ impl Deployment for Postgres {
             recovery: ms(38_000),
             waits_for_replicas: false,
             notices_silence_late: false,
+            keeps_silent_connections: false,
             handover: if self.has_pooler() { Handover::Poll } else { Handover::Message },
         }
     }

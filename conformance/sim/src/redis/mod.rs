@@ -321,6 +321,7 @@ impl Deployment for Redis {
             recovery: ms(8_000) + PAUSE * u32::from(self.pause.is_some()),
             waits_for_replicas: self.settings.has_min_replicas,
             notices_silence_late: false,
+            keeps_silent_connections: true,
             handover: if self.proxy.is_some() { Handover::Poll } else { Handover::Message },
         }
     }
