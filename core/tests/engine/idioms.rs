@@ -3,6 +3,7 @@
 
 use crate::common::HANG_LIMIT;
 use std::future::pending;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::time::Duration;
 
 use fencelock::{Client, ClientOptions, Error, ErrorKind, LossReason, blocking};
@@ -80,3 +81,21 @@ fn debug_output_is_one_short_line() {
     assert_eq!(format!("{lock:?}"), r#"Lock { name: "orders", .. }"#);
     assert_eq!(format!("{lease:?}"), format!(r#"Lease {{ name: "orders", fence: {fence}, .. }}"#));
 }
+
+/// With a second `From` for `Error`, even a private one, the compiler can't infer the block's error.
+#[test]
+fn a_question_mark_infers_the_error_of_a_block() {
+    let connect = || -> fencelock::Result<()> {
+        let block = async {
+            Client::lazy("nonsense", ClientOptions::new())?;
+            Ok(())
+        };
+        futures_executor::block_on(block)?;
+        Ok(())
+    };
+    assert_eq!(connect().unwrap_err().kind(), ErrorKind::InvalidArgument);
+}
+
+// Options can be moved into `catch_unwind`. A private field could take that away unnoticed.
+const fn assert_unwind_safe<T: UnwindSafe + RefUnwindSafe>() {}
+const _: () = assert_unwind_safe::<ClientOptions>();

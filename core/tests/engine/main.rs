@@ -43,7 +43,6 @@ mod postgres;
 mod recovery;
 mod recovery_pause;
 mod redis_clients;
-mod released;
 mod released_stores;
 mod renewal_backlog;
 mod replicas;

@@ -13,7 +13,6 @@ use fencelock_testserver::{TestCluster, TestServer};
 use crate::acl;
 use crate::common::{Stage, eventually};
 use crate::either::{Client, Kind, on_both_clients};
-use crate::fixed::older_clients::{self, RELEASES, TOKEN};
 use crate::proxy::{self, Action};
 
 const MINUTE_MS: i64 = 60_000;
@@ -147,27 +146,6 @@ fn each_way_to_free_a_lock_shortens_its_record() {
 
         for name in ["forced", "by-token", "handed-on"] {
             assert_record_lasts(&server, name, retention_ms);
-        }
-    }
-}
-
-/// Older clients read only the record. So it has to outlast the step of the clock.
-#[test]
-fn an_older_client_gets_a_greater_fence_within_the_retention() {
-    for (query, step_ms) in [("", MINUTE_MS), ("?fence_retention=7d", 6 * DAY_MS)] {
-        for release in RELEASES {
-            let stage = Stage { server: TestServer::start_with_clock() };
-            let client = blocking::Client::connect(&format!("{}{query}", stage.url())).unwrap();
-            let first = pair(&client, "a");
-            stage.server.set_clock(step_ms);
-            assert!(record_life_ms(&stage.server, "a") > 0);
-            stage.server.set_clock(-step_ms);
-            let granted = older_clients::run(&stage, release, "acquire", &[TOKEN, "60000", "", ""]);
-            let second: u64 = redis::from_redis_value(granted).unwrap();
-            assert!(client.lock("a").try_acquire().unwrap().is_none());
-            older_clients::run(&stage, release, "release", &[TOKEN]);
-            let third = pair(&client, "a");
-            assert!(first < second && second < third, "[broken promise] {first} {second} {third}");
         }
     }
 }

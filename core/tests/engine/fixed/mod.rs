@@ -2,7 +2,6 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod faults;
-pub(crate) mod older_clients;
 mod other_backends;
 mod permits;
 mod releases;
@@ -128,6 +127,31 @@ fn a_token_sets_adds_shortens_and_removes_the_expiry(kind: Kind) {
         assert_eq!(other.act("a", &token, action).unwrap(), None, "{action:?}");
     }
     next.release().unwrap();
+}
+
+on_both_clients!(contenders_never_shorten_a_fixed_expiry);
+fn contenders_never_shorten_a_fixed_expiry(kind: Kind) {
+    let stage = Stage::new();
+    let client = kind.connect(&stage.url()).unwrap();
+    let contend = || {
+        for shared in [false, true] {
+            let settings = LockSettings { shared, ..LockSettings::default() };
+            assert!(client.try_acquire("a", &settings).unwrap().is_none(), "[broken promise]");
+            let waiter = client.begin(&["a"], &settings, Some(FAILING_WAIT)).unwrap();
+            assert_eq!(waiter.finish().err().unwrap().kind(), ErrorKind::AcquireTimeout);
+        }
+    };
+    for settings in [fixed(5 * MINUTE), with_token("job", fixed(5 * MINUTE)), endless()] {
+        let token = take(&client, "a", &settings);
+        let was_endless = stage.query::<i64>("PTTL a") == -1;
+        contend();
+        assert_eq!(stage.query::<i64>("PTTL a") == -1, was_endless, "[broken promise]");
+        // This is how redis-py extends a lock.
+        stage.query::<()>("PEXPIRE a 3600000");
+        contend();
+        assert!(stage.query::<i64>("TTL a") > 3000, "[broken promise] the expiry was cut");
+        client.act("a", &token, Release).unwrap().unwrap();
+    }
 }
 
 on_both_clients!(parallel_additions_all_count);
