@@ -336,7 +336,7 @@ impl Driver {
             locks.push(self.lock(&args)?);
         }
         let all = self.client(&args.client)?.lock_all(locks);
-        let leases = Leases::from(all.acquire().await.map_err(|e| to_driver_error(&e))?);
+        let leases = all.acquire().await.map_err(|e| to_driver_error(&e))?;
         leases.release().await.map(|()| Fields::default()).map_err(|e| to_driver_error(&e))
     }
 
@@ -359,8 +359,7 @@ impl Driver {
 
     async fn set_scope(&self, fields: &Fields) -> Response {
         let id = required_text(fields, "set")?;
-        let leases = self.set_locks(fields)?.acquire().await.map_err(|e| to_driver_error(&e))?;
-        let set = Leases::from(leases);
+        let set = self.set_locks(fields)?.acquire().await.map_err(|e| to_driver_error(&e))?;
         let (lost, fence) = (set.lost(), set[0].fence());
         let (end, mut ended) = oneshot::channel();
         self.jobs.borrow_mut().insert(id.clone(), end);

@@ -265,7 +265,7 @@ impl Driver {
             locks.push(self.lock(&args)?);
         }
         let all = self.client(&args.client)?.lock_all(locks);
-        let released = all.acquire().and_then(|leases| Leases::from(leases).release());
+        let released = all.acquire().and_then(|leases| leases.release());
         released.map(|()| Fields::default()).map_err(|e| to_driver_error(&e))
     }
 
@@ -284,7 +284,7 @@ impl Driver {
     fn set_scope(&self, fields: &Fields) -> Response {
         let id = required_text(fields, "set")?;
         let leases = self.set_locks(fields)?.acquire().map_err(|e| to_driver_error(&e))?;
-        let set = Arc::new(Leases::from(leases));
+        let set = Arc::new(leases);
         let set_id = id.clone();
         set.on_lost(move |lock, reason| support::send_set_lost(&set_id, lock, reason));
         let (end, ended) = mpsc::channel();

@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::group::Group;
+use super::leases::Leases;
 use crate::base::error::{Error, LossReason, Result};
 use crate::base::sync::Mutex;
 use crate::client::{Client, Command};
@@ -96,9 +97,9 @@ impl Lease {
         other.or_else(|| self.handle.take_other().map(Self::new))
     }
 
-    pub(crate) fn into_all_leases(self) -> Vec<Self> {
+    pub(crate) fn into_all_leases(self) -> Leases {
         let others: Vec<_> = std::iter::from_fn(|| self.take_other()).collect();
-        std::iter::once(self).chain(others).collect()
+        Leases::from(std::iter::once(self).chain(others).collect::<Vec<_>>())
     }
 
     /// The lock's name.

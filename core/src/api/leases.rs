@@ -13,7 +13,7 @@ use crate::base::error::{Error, LossReason, Result};
 use crate::client::SetEnd;
 use crate::native::Caller;
 
-/// Several leases as one, made from the result of [`Locks::acquire`](crate::Locks::acquire).
+/// Several leases as one: the result of [`Locks::acquire`](crate::Locks::acquire).
 ///
 /// The set is held until its first lease is lost. The others stay held until the set is released
 /// or dropped, so work that is still running keeps them. The set derefs to a slice of its leases,
@@ -30,7 +30,7 @@ use crate::native::Caller;
 /// let client = fencelock::Client::connect("memory:").await?;
 /// let accounts = client.lock_all([client.lock("account-1"), client.lock("account-2")]);
 ///
-/// let leases = fencelock::Leases::from(accounts.acquire().await?);
+/// let leases = accounts.acquire().await?;
 /// leases.guard(transfer(leases[0].fence(), leases[1].fence())).await?;
 /// leases.release().await?;
 /// # Ok(()) }
@@ -154,7 +154,7 @@ impl Leases {
         }
     }
 
-    /// Ends the set, and returns its leases as they are.
+    /// Ends the set, and returns its leases as they are. Each is then released or lost by itself.
     pub fn into_vec(mut self) -> Vec<Lease> {
         self.set = LeaseSet::default();
         std::mem::take(&mut self.leases)
@@ -173,6 +173,16 @@ impl Deref for Leases {
 
     fn deref(&self) -> &[Lease] {
         &self.leases
+    }
+}
+
+/// Ends the set, as [`into_vec`](Leases::into_vec) does.
+impl IntoIterator for Leases {
+    type Item = Lease;
+    type IntoIter = std::vec::IntoIter<Lease>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.into_vec().into_iter()
     }
 }
 

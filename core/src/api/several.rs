@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::api::client::Client;
 use crate::api::group::all;
 use crate::api::lease::Lease;
+use crate::api::leases::Leases;
 use crate::api::lock::{Acquire, Lock};
 use crate::base::error::Result;
 
@@ -27,8 +28,7 @@ impl Client {
     /// ```
     ///
     /// Callers of `lock_all` can't deadlock, as each acquires the locks in the order of their
-    /// names. Make [`Leases`](crate::Leases) from the result, to check and release the leases as
-    /// one. In a plain `Vec`, each lease is released or lost by itself.
+    /// names. The result is [`Leases`], which checks and releases the leases as one.
     pub fn lock_all(&self, locks: impl IntoIterator<Item = Lock>) -> Locks {
         let mut locks = locks.into_iter();
         Locks(locks.next().map(|first| first.and(locks)))
@@ -71,10 +71,10 @@ impl Locks {
     /// # Cancel safety
     ///
     /// As [`Lock::acquire`].
-    pub async fn try_acquire(&self) -> Result<Option<Vec<Lease>>> {
+    pub async fn try_acquire(&self) -> Result<Option<Leases>> {
         match &self.0 {
             Some(first) => Ok(first.try_acquire().await?.map(Lease::into_all_leases)),
-            None => Ok(Some(Vec::new())),
+            None => Ok(Some(Vec::new().into())),
         }
     }
 }
@@ -92,10 +92,10 @@ impl AcquireAll {
 }
 
 impl Future for AcquireAll {
-    type Output = Result<Vec<Lease>>;
+    type Output = Result<Leases>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Some(acquire) = &mut self.0 else { return Poll::Ready(Ok(Vec::new())) };
+        let Some(acquire) = &mut self.0 else { return Poll::Ready(Ok(Vec::new().into())) };
         let first = ready!(Pin::new(acquire).poll(context));
         Poll::Ready(first.map(Lease::into_all_leases))
     }

@@ -13,7 +13,7 @@ use redis::{Cmd, Value};
 use crate::common::{LONG_TTL, Stage, connect_patiently, eventually};
 
 fn hold(client: &Client, locks: impl IntoIterator<Item = Lock>) -> Leases {
-    client.lock_all(locks.into_iter().map(|lock| lock.ttl(LONG_TTL))).acquire().unwrap().into()
+    client.lock_all(locks.into_iter().map(|lock| lock.ttl(LONG_TTL))).acquire().unwrap()
 }
 
 fn increment(stage: &Stage, leases: &Leases) -> Result<Vec<Value>, Error> {

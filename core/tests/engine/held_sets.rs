@@ -5,7 +5,7 @@ use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::Duration;
 
-use fencelock::blocking::{Client, Lease};
+use fencelock::blocking::{Client, Lease, Leases};
 use fencelock::{
     ErrorKind, EventLoop, Expiry, HeldLocks, LeaseSet, LockSettings, LossReason, SetEnd,
     TokenAction,
@@ -24,7 +24,7 @@ fn names(count: usize) -> Vec<String> {
     (0..count).map(|number| format!("n{number:04}")).collect()
 }
 
-fn acquire(client: &Client, names: &[String]) -> Vec<Lease> {
+fn acquire(client: &Client, names: &[String]) -> Leases {
     client.lock_all(names.iter().map(|name| client.lock(name).ttl(LONG_TTL))).acquire().unwrap()
 }
 

@@ -13,7 +13,7 @@ fn a_dropped_set_is_released_by_parts_before_the_next_attempt() {
     let stage = Stage::new();
     let client = connect_patiently(&stage.url()).unwrap();
     let locks = client.lock_all((0..1_200).map(|at| client.lock(format!("n{at}")).ttl(LONG_TTL)));
-    let leases = blocking::Leases::from(locks.acquire().unwrap());
+    let leases = locks.acquire().unwrap();
     let before = stage.script_calls();
     drop(leases);
     let _again = locks.try_acquire().unwrap().unwrap();
@@ -24,18 +24,30 @@ fn a_dropped_set_is_released_by_parts_before_the_next_attempt() {
 #[test]
 fn the_leases_outlast_a_set_that_returns_them() {
     let client = connect_patiently("memory:").unwrap();
-    let leases = blocking::Leases::from(set(&client, "kept-a kept-b").acquire().unwrap());
-    let leases = leases.into_vec();
+    let leases = set(&client, "kept-a kept-b").acquire().unwrap().into_vec();
     assert!(leases.iter().all(blocking::Lease::is_held));
     drop(leases);
     eventually("the leases are released", || held(&client, "kept-a kept-b").is_empty());
+}
+
+#[tokio::test]
+async fn a_set_yields_its_leases_in_the_given_order_and_each_stays_held() {
+    let client = fencelock::Client::connect("memory:yielded").await.unwrap();
+    let locks = client.lock_all(["b", "c", "a"].map(|name| client.lock(name).ttl(LONG_TTL)));
+    let mut names = String::new();
+    for lease in locks.acquire().await.unwrap() {
+        names += lease.name();
+        lease.release().await.unwrap();
+    }
+    assert_eq!(names, "bca");
+    assert!(client.lock_all([]).acquire().await.unwrap().is_held());
 }
 
 #[test]
 fn a_callback_gets_earlier_and_later_losses_and_ends_with_the_set() {
     let stage = Stage::new();
     let client = connect_patiently(&stage.url()).unwrap();
-    let leases = blocking::Leases::from(set(&client, "a b c").acquire().unwrap());
+    let leases = set(&client, "a b c").acquire().unwrap();
     let lose = |index: usize| {
         stage.query::<()>(&format!("DEL {}", leases[index].name()));
         leases[index].renew().unwrap_err();
@@ -54,7 +66,7 @@ async fn a_loss_ends_the_guarded_work_and_leaves_the_other_leases() {
     let stage = Stage::new();
     let client = fencelock::Client::connect(&stage.url()).await.unwrap();
     let locks = client.lock_all(["a", "b", "c"].map(|name| client.lock(name).ttl(LONG_TTL)));
-    let leases = fencelock::Leases::from(locks.acquire().await.unwrap());
+    let leases = locks.acquire().await.unwrap();
     leases.release_at(0).await.unwrap();
     assert_eq!(leases.release_at(0).await.unwrap_err().kind(), ErrorKind::NotHeld);
     assert_eq!(leases.guard(async { leases.is_held() }).await.ok(), Some(true));

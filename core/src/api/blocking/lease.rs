@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
+use super::Leases;
 use crate::FencedFile;
 use crate::base::error::{LossReason, Result};
 use crate::completion::Operation;
@@ -197,9 +198,9 @@ impl Lease {
         self.0.begin_marking_done()?.block(interrupt).map(drop)
     }
 
-    pub(super) fn into_all_leases(self) -> Vec<Self> {
+    pub(super) fn into_all_leases(self) -> Leases {
         let others: Vec<_> = std::iter::from_fn(|| self.take_other()).collect();
-        std::iter::once(self).chain(others).collect()
+        Leases::from(std::iter::once(self).chain(others).collect::<Vec<_>>())
     }
 
     /// As [`crate::Lease::detach`].

@@ -22,7 +22,7 @@ use crate::process::signals::SignalMask;
 /// # fn main() -> fencelock::Result<()> {
 /// # let client = fencelock::blocking::Client::connect("memory:")?;
 /// let items = client.lock_all([client.lock("item-1"), client.lock("item-2")]);
-/// let leases = fencelock::blocking::Leases::from(items.acquire()?);
+/// let leases = items.acquire()?;
 /// for lease in &leases {
 ///     leases.check()?; // fails if any lease was lost
 ///     println!("writing {} with fence {}", lease.name(), lease.fence());
@@ -118,6 +118,16 @@ impl Deref for Leases {
 
     fn deref(&self) -> &[Lease] {
         &self.leases
+    }
+}
+
+/// Ends the set, as [`into_vec`](Leases::into_vec) does.
+impl IntoIterator for Leases {
+    type Item = Lease;
+    type IntoIter = std::vec::IntoIter<Lease>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.into_vec().into_iter()
     }
 }
 

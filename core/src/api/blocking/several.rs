@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::{Lease, Lock};
+use super::{Lease, Leases, Lock};
 use crate::base::error::Result;
 
 /// As [`crate::Locks`].
@@ -23,8 +23,11 @@ impl Locks {
     /// # Errors
     ///
     /// As [`crate::Locks::acquire`], except `AcquireTimeout`.
-    pub fn acquire(&self) -> Result<Vec<Lease>> {
-        self.0.as_ref().map_or(Ok(Vec::new()), |first| first.acquire().map(Lease::into_all_leases))
+    pub fn acquire(&self) -> Result<Leases> {
+        match &self.0 {
+            Some(first) => first.acquire().map(Lease::into_all_leases),
+            None => Ok(Vec::new().into()),
+        }
     }
 
     /// Acquires all of the locks, and waits for this time at most; zero makes one attempt.
@@ -32,9 +35,11 @@ impl Locks {
     /// # Errors
     ///
     /// As [`crate::Locks::acquire`].
-    pub fn acquire_timeout(&self, time: Duration) -> Result<Vec<Lease>> {
-        let acquire = |first: &Lock| first.acquire_timeout(time).map(Lease::into_all_leases);
-        self.0.as_ref().map_or(Ok(Vec::new()), acquire)
+    pub fn acquire_timeout(&self, time: Duration) -> Result<Leases> {
+        match &self.0 {
+            Some(first) => first.acquire_timeout(time).map(Lease::into_all_leases),
+            None => Ok(Vec::new().into()),
+        }
     }
 
     /// As [`crate::Locks::try_acquire`].
@@ -42,10 +47,10 @@ impl Locks {
     /// # Errors
     ///
     /// As [`crate::Locks::try_acquire`].
-    pub fn try_acquire(&self) -> Result<Option<Vec<Lease>>> {
+    pub fn try_acquire(&self) -> Result<Option<Leases>> {
         match &self.0 {
             Some(first) => Ok(first.try_acquire()?.map(Lease::into_all_leases)),
-            None => Ok(Some(Vec::new())),
+            None => Ok(Some(Vec::new().into())),
         }
     }
 }

@@ -145,7 +145,7 @@ fn a_row_that_is_locked_for_a_moment_is_not_skipped() {
 fn a_burst_of_single_releases_shares_commits_and_is_not_overtaken() {
     let stage = Stage::new();
     let client = connect(&stage.server.url()).unwrap();
-    let leases = numbered(&client, 800).acquire().unwrap();
+    let leases = numbered(&client, 800).acquire().unwrap().into_vec();
     stage.server.pause();
     drop(leases);
     stage.server.resume();
