@@ -14,7 +14,7 @@ use crate::records::{Outcome, Record, kind};
 use crate::time::{moment, ms};
 
 /// The version of the interface. It increases with each change that hosts must adapt to.
-const VERSION: i32 = 6;
+const VERSION: i32 = 7;
 
 macro_rules! export {
     ($(fn $name:ident($($arg:ident: $type:ty),*) $(-> $out:ty)? $body:block)*) => {$(
@@ -51,8 +51,6 @@ export! {
     fn select(client: u32) { with(|instance| instance.select(client)); }
     fn forget_client(client: u32) { with(|instance| instance.forget(client)); }
     fn lock_with(count: usize, length: usize) -> u32 { describe(|hosted, buffer| hosted.lock_with(count, &buffer[..length])) }
-    fn lock(length: usize) -> u32 { describe(|hosted, buffer| hosted.lock(&buffer[..length])) }
-    fn drop_in(lock: u32, length: usize) -> u32 { describe(|hosted, buffer| hosted.drop_in(lock, &buffer[..length])) }
     fn several(lock: u32, count: usize) -> u32 { describe(|hosted, buffer| hosted.several(lock, &buffer[..count * 4])) }
     fn forget_lock(lock: u32) { with_hosted(|hosted, _| drop(hosted.locks.remove(&lock))); }
 
@@ -181,13 +179,6 @@ export! {
     fn confirm(lease: u32, now: f64) { with_client(|client, _| client.confirm(lease, moment(now))); }
     fn force_release(call: u32, length: usize, now: f64) {
         with_client(|client, buffer| client.force_release(call, &text(&buffer[..length]), moment(now)));
-    }
-    fn by_token(call: u32, name: usize, token: usize, ttl: f64, now: f64) {
-        with_client(|client, buffer| {
-            let (name, token) = buffer[..name + token].split_at(name);
-            let ttl = (!ttl.is_nan()).then(|| millis(ttl));
-            client.by_token(call, &text(name), &text(token), ttl, moment(now));
-        });
     }
     fn token_action(call: u32, name: usize, token: usize, action: u32, time: f64, outage: f64, now: f64) {
         with_client(|client, buffer| {

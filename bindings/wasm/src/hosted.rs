@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use fencelock::portable::{Batch, Client, Group, Lock, LockSettings, Moment, closed, resolve_url};
-use fencelock::{ClientOptions, Expiry, OptionValue, Pem, Result, TlsVersion};
+use fencelock::{ClientOptions, OptionValue, Pem, Result, TlsVersion};
 
 use crate::host::host_functions;
 use crate::input::Input;
@@ -97,57 +96,11 @@ impl HostedClient {
             let number = OptionValue::Number(input.number(at + 1).unwrap_or(f64::NAN));
             settings.set(&option, input.bytes(at + 2).map_or(number, OptionValue::Bytes))?;
         }
-        self.register(&name, &settings, tick, input.time(2))
-    }
-
-    fn register(
-        &mut self,
-        name: &str,
-        settings: &LockSettings,
-        tick: Option<String>,
-        keep: Option<Duration>,
-    ) -> Result<u32> {
-        let lock = self.client.lock(name, settings)?;
+        let lock = self.client.lock(&name, &settings)?;
         Ok(self.add_lock(match tick {
-            Some(tick) => self.client.once(&lock, &tick, keep)?,
+            Some(tick) => self.client.once(&lock, &tick, input.time(2))?,
             None => lock,
         }))
-    }
-
-    /// Registers a lock whose options go by position, for older hosts. It gets no new options.
-    pub(crate) fn lock(&mut self, description: &[u8]) -> Result<u32> {
-        let mut input = Input::new(description, 15);
-        let name = input.text(9).unwrap_or_default();
-        let settings = LockSettings {
-            ttl: input.time(0),
-            renew: input.flag(1),
-            max_hold: input.time(2),
-            min_replicas: input.count(3),
-            shared: input.flag(4).unwrap_or(false),
-            slots: input.count(5),
-            linger: input.time(6),
-            confirm_release: input.flag(7),
-            outlast_outage: input.flag(13),
-            label: input.text(10),
-            ..LockSettings::default()
-        };
-        // Strings must be read in the order of their indexes.
-        let tick = input.text(11);
-        let (group, adopt) = (input.text(12), input.bytes(14).map(Into::into));
-        self.register(&name, &LockSettings { group, adopt, ..settings }, tick, input.time(8))
-    }
-
-    /// Registers a copy of `lock` with the additional options of drop-ins, and returns its number.
-    pub(crate) fn drop_in(&mut self, lock: u32, description: &[u8]) -> Result<u32> {
-        let mut input = Input::new(description, 4);
-        let settings = LockSettings {
-            expiry: input.number(0).map(Expiry::from_millis),
-            outage: input.time(1),
-            token: input.bytes(2).map(Into::into),
-            replaces: input.text(3),
-            ..LockSettings::default()
-        };
-        Ok(self.add_lock(self.client.with_settings(self.find_lock(lock)?, &settings)?))
     }
 
     /// Registers a set of locks that are acquired together: `first`, and those in `numbers`.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Client;
 use crate::base::error::Result;
-use crate::base::options::{LockOptions, LockSettings};
+use crate::base::options::LockSettings;
 pub use crate::client::Lock;
 use crate::client::group_order;
 use crate::decisions::done_markers::DEFAULT_KEEP;
@@ -18,24 +18,7 @@ impl Client {
     /// `InvalidArgument` for an invalid name or options out of range, `Unsupported` for options
     /// that the backend lacks.
     pub fn lock(&self, name: &str, settings: &LockSettings) -> Result<Lock> {
-        self.describe(name, self.inner.settings().lock_options(), settings)
-    }
-
-    /// Returns a copy of a lock with further settings applied.
-    ///
-    /// # Errors
-    ///
-    /// As [`lock`](Self::lock).
-    pub fn with_settings(&self, lock: &Lock, settings: &LockSettings) -> Result<Lock> {
-        self.describe(&lock.name, (*lock.options).clone(), settings)
-    }
-
-    fn describe(
-        &self,
-        name: &str,
-        mut options: LockOptions,
-        settings: &LockSettings,
-    ) -> Result<Lock> {
+        let mut options = self.inner.settings().lock_options();
         options.set(settings);
         let lock = Lock::single(name.into(), options);
         self.inner.settings().check_lock(&lock).map(|()| lock)

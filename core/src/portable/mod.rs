@@ -313,22 +313,6 @@ impl Client {
         self.start_on(name, call, Command::ForceRelease(name), now);
     }
 
-    /// Renews the abandoned lease with this owner token for `ttl`, or releases it if `ttl` is
-    /// `None`.
-    pub fn by_token(
-        &mut self,
-        call: u32,
-        name: &str,
-        token: &str,
-        ttl: Option<Duration>,
-        now: Moment,
-    ) {
-        match TokenRequest::for_lease(name, token, ttl) {
-            Ok(request) => self.start_on(name, call, Command::ByToken(request), now),
-            Err(error) => self.events.push_back(Event::Failed { call, error }),
-        }
-    }
-
     /// Acts on a lock if this token holds it: [`Event::Done`] or [`Event::Failed`]. While the
     /// server is unreachable, the request is retried for `outage`, by default the response timeout.
     pub fn token_action(

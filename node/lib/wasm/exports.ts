@@ -1,7 +1,7 @@
 /** The exports of the WebAssembly module. bindings/wasm/README.md describes each function, and the format of records. */
 
 /** The version of the module's interface that this host implements. */
-export const VERSION = 6;
+export const VERSION = 7;
 
 /** The kinds of the module's output records. */
 export const Kind = {

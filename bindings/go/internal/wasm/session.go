@@ -14,7 +14,7 @@ import (
 )
 
 // version is the version of the module's interface that this host implements.
-const version = 6
+const version = 7
 
 // never is the wake-up time of a module that has no timer running.
 var never = math.Inf(1)
