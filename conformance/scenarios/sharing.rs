@@ -53,7 +53,6 @@ fn readers_hold_together(stage: &Stage) {
     stage.assert_nothing_left("x");
 }
 
-/// The exclusive client may be an older release that doesn't know shared locks.
 fn a_plain_lock_waits_for_readers(stage: &Stage) {
     let (new, plain) = (stage.party(0), stage.party(1));
     let readers = [(); 2].map(|()| new.acquire("x").shared().lease());

@@ -367,7 +367,6 @@ fn a_stalled_waiter_delays_nobody_and_its_slots_fence_grows(stage: &Stage) {
     lease.release().unwrap();
 }
 
-/// A client of the last release reserves no slot, so its slot may be reserved for another client.
 fn fences_grow_in_a_queue_of_slots_and_exclusive_claims(stage: &Stage) {
     let (a, b) = (stage.party(0), stage.party(1));
     let slot = |party: &Party| party.acquire("x").slots(2);

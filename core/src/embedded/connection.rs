@@ -147,7 +147,8 @@ impl StoreConnection {
         )]
         let mut connection = Connection::open_with_flags_and_vfs(path, flags, file_locks::VFS)?;
         connection.busy_handler(Some(handle_busy))?;
-        // The store's only trigger checks the grants of older clients, and would slow down ours.
+        // Existing files may have a trigger `floor`. It would slow down each grant, for a check that
+        // the ledger makes itself.
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false)?;
         Ok(Self { connection, _counted: counted })
     }

@@ -3,7 +3,6 @@
 use std::ffi::{c_int, c_void};
 
 use rusqlite::Connection;
-use rusqlite::config::DbConfig;
 use rustc_hash::FxHashSet;
 
 use super::boot_clock::BootClock;
@@ -26,8 +25,6 @@ fn counting_store() -> Connection {
     }
     let store = Connection::open_in_memory().unwrap();
     store.set_prepared_statement_cache_capacity(64);
-    // A store's own connections run no triggers.
-    store.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false).unwrap();
     schema::set_up(&store, "x", &BootClock::read()).unwrap();
     // SAFETY: the connection is open, and the handler uses neither it nor its argument.
     unsafe {

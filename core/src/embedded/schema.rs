@@ -4,7 +4,6 @@ use rusqlite::{Connection, OptionalExtension};
 
 use super::boot_clock::BootClock;
 use super::fault::{self, Fault};
-use super::tidying::FLOOR_TRIGGER;
 use crate::base::error::{Error, ErrorKind};
 
 /// "flck": the application id in `SQLite`'s file header.
@@ -105,7 +104,6 @@ pub(super) fn set_up(connection: &Connection, store: &str, boot: &BootClock) -> 
             ))?;
         }
     }
-    connection.execute_batch(FLOOR_TRIGGER)?;
     let known: Option<String> = connection
         .query_row("SELECT value FROM meta WHERE key = 'boot'", [], |row| row.get(0))
         .optional()?;

@@ -154,8 +154,7 @@ impl Tables<Fault> for SqlTables<'_> {
     }
 
     /// Counting takes a scan. So `meta` has the last count plus the grants since, and the readers are
-    /// counted again only when that reaches the limit. It lacks the grants of older clients, which at
-    /// worst admits some readers too many.
+    /// counted again only when that reaches the limit.
     fn reserve_reader(&mut self, name: &str, most: u64) -> Result<bool> {
         let bound = self.number(
             "UPDATE meta SET value = value + 1 WHERE key = 'readers:' || ?1

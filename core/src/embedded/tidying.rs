@@ -16,21 +16,11 @@ use crate::protocol::ledger::{int, micros};
 
 /// The time from the end of one round to the next.
 pub(super) const INTERVAL: Duration = Duration::from_secs(60);
-/// How long a free lock keeps its row after its last grant. Older clients don't read the floor, and
-/// can go on after a step back of the clock that is shorter than this.
+/// How long a free lock keeps its row after its last grant, so that a name in regular use is not
+/// deleted and created again.
 const RETENTION: Duration = Duration::from_secs(120);
 /// How many locks one transaction checks. Other callers wait meanwhile.
 const BATCH: i64 = 256;
-
-/// Fails the grant of an older client, if its fence could be lower than one of a deleted row. Such
-/// a client takes the fence of a lock without a row from the clock alone.
-pub(super) const FLOOR_TRIGGER: &str = "
-CREATE TRIGGER IF NOT EXISTS floor BEFORE INSERT ON lock
-WHEN NEW.fence <= (SELECT CAST(value AS INTEGER) FROM meta WHERE key = 'floor')
-    AND NOT EXISTS (SELECT 1 FROM lock WHERE name = NEW.name)
-BEGIN
-    SELECT RAISE(ABORT, 'the clock is behind the last fencing token: upgrade fencelock, or wait');
-END";
 
 /// Checks the next locks if a round is due, and deletes the unused ones. Returns whether more
 /// remain to be checked. Call it inside a transaction.
@@ -136,13 +126,10 @@ mod tests {
             granted.fence
         }
 
-        /// Writes a lease as the released clients do, with the time as its fence.
-        fn grant_as_older_client(&self, name: &str, time: Duration) -> rusqlite::Result<usize> {
-            self.connection.execute(
-                "INSERT OR REPLACE INTO lock (name, fence, token, ttl, until, process, label)
-                 VALUES (?1, ?2, x'01', 10000, 2000, '', '')",
-                params![name, int(micros(time))],
-            )
+        /// Writes a held lease whose fence is old enough for its row to be deleted.
+        fn insert_held(&self, name: &str) {
+            let sql = "INSERT INTO lock VALUES (?1, 1, x'01', 10000, 2000, '', '')";
+            self.connection.execute(sql, [name]).unwrap();
         }
 
         fn tidy(&self) -> bool {
@@ -180,7 +167,7 @@ mod tests {
     fn a_round_gets_past_locks_in_use_and_repeats_after_the_interval() {
         let mut store = Store::new();
         for number in 0..BATCH {
-            store.grant_as_older_client(&format!("held-{number}"), SECOND).unwrap();
+            store.insert_held(&format!("held-{number}"));
         }
         store.pair("order");
         store.time += RETENTION.saturating_sub(SECOND);
@@ -205,20 +192,5 @@ mod tests {
             assert!(fence > last, "[broken promise] the fence has not grown");
             last = fence;
         }
-    }
-
-    #[test]
-    fn an_older_client_is_refused_only_if_its_fence_could_fall() {
-        let mut store = Store::new();
-        let begun = store.time;
-        store.grant_as_older_client("held", begun.saturating_sub(DAY)).unwrap();
-        store.pair("order");
-        store.time += RETENTION;
-        store.tidy();
-        let refused = store.grant_as_older_client("order", begun).unwrap_err();
-        assert!(refused.to_string().contains("upgrade fencelock"), "{refused}");
-        // A renewal writes the row again, with its old fence.
-        store.grant_as_older_client("held", begun.saturating_sub(DAY)).unwrap();
-        store.grant_as_older_client("order", begun + SECOND).unwrap();
     }
 }

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-/// The id prefix of clients whose tickets are timestamps. An older client takes the last ticket +
-/// 1, which can look like a timestamp but is not. `redis/lua/waiters.lua` repeats this prefix.
+/// The prefix of a client's id. The release `25b98b47` shows how long a client has waited only if
+/// its id has this prefix. No later release reads it.
 pub(crate) const TIMED: &str = "t:";
 
 /// How far a timestamp may be ahead of the clock, in µs. Clocks differ a little, and last + 1 may

@@ -15,7 +15,6 @@ pub struct Waiter {
     /// The waiter's label; by default its host and process.
     pub label: String,
     /// The time since the waiter joined the queue, by the server's clock; on `ZooKeeper`, by the
-    /// difference to ours. `None` if an older version of fencelock waits, which notes no time, or
-    /// if the clock was set back.
+    /// difference to ours. `None` if the clock was set back.
     pub waited: Option<Duration>,
 }

@@ -96,7 +96,7 @@ fn the_name_of_the_prefix_may_have_capitals_on_every_backend() {
     }
 }
 
-/// Released programs build their URL from a setting that may be empty.
+/// Programs build their URL from a setting that may be empty.
 #[test]
 fn an_empty_prefix_is_no_prefix_on_every_backend() {
     for (url, _) in BACKENDS {

@@ -63,7 +63,7 @@ fn a_sharer_that_gets_its_slot_by_polling_keeps_its_label(kind: Kind) {
     assert_eq!(labels, ["b", "c"]);
 }
 
-/// Older clients renew a shared lock without its details, which then expire.
+/// A server that evicts keys can drop the details of a shared lock that is still held.
 #[test]
 fn recreated_details_expire_with_the_lock() {
     let stage = Stage::new();

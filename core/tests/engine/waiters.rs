@@ -87,7 +87,7 @@ fn in_memory() {
 }
 
 #[test]
-fn older_clients_show_no_wait_time_and_at_most_100_waiters_are_listed() {
+fn at_most_100_living_waiters_are_listed() {
     let stage = Stage::new();
     let client = Client::connect(&stage.url()).unwrap();
     let held = client.lock("a").acquire().unwrap();
@@ -95,21 +95,19 @@ fn older_clients_show_no_wait_time_and_at_most_100_waiters_are_listed() {
     let waiting = thread::spawn(move || lock.acquire_timeout(HANG_LIMIT).unwrap());
     await_waiters(&client, 1);
     let (_, ticket): (String, f64) = stage.query("ZRANGE {a}:fl:q 0 0 WITHSCORES");
-    // Older clients join with a counter as their ticket.
     let mut join = redis::pipe();
     join.cmd("HSET").arg("{a}:fl:w").arg("@client").arg("99999999999999 150");
     for number in 1..=300 {
         // The first 150 have no heartbeat, and take no place in the list.
         let client = if number > 150 { "client" } else { "dead" };
         join.cmd("ZADD").arg("{a}:fl:q").arg(ticket + f64::from(number)).arg(number);
-        join.cmd("HSET").arg("{a}:fl:w").arg(number).arg(format!("{client} 30000 F old {number}"));
+        join.cmd("HSET").arg("{a}:fl:w").arg(number).arg(format!("{client} 30000 F job {number}"));
     }
     join.exec(&mut stage.server.connection()).unwrap();
 
     let waiters = client.waiters("a").unwrap();
-    assert_eq!((waiters.len(), &*waiters[99].label), (100, "old 249"));
-    assert!(waiters[0].waited.is_some());
-    assert!(waiters[1..].iter().all(|waiter| waiter.waited.is_none()));
+    assert_eq!((waiters.len(), &*waiters[99].label), (100, "job 249"));
+    assert!(waiters.iter().all(|waiter| waiter.waited.is_some()));
     held.release().unwrap();
     waiting.join().unwrap().release().unwrap();
 }

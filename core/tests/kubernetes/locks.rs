@@ -113,7 +113,6 @@ fn the_identity_names_the_host_until_the_lease_is_detached() {
     let identity = namespace.holder("a").unwrap();
     let (id, host) = identity.split_once('_').unwrap();
     assert!(label.starts_with(&format!("{host} pid=")), "{identity}: {label}");
-    // Earlier releases adopt only this form.
     lease.detach(None).unwrap();
     assert_eq!((&*namespace.holder("a").unwrap(), id.len()), (id, "fl1-".len() + 40));
 }

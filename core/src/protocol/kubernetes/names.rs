@@ -36,7 +36,7 @@ pub(super) fn id_of(token: &Token) -> String {
     hash(token.as_bytes())
 }
 
-/// The `holderIdentity` of a claim. The id is first, as earlier releases show its beginning.
+/// The `holderIdentity` of a claim. The id is first, as it alone says who holds the lock.
 pub(super) fn identity_of(token: &Token, host: Option<&str>) -> String {
     let host = host.map(|host| format!("{HOST_SEPARATOR}{host}")).unwrap_or_default();
     format!("{HOLDER}{}{host}", id_of(token))

@@ -127,7 +127,7 @@ pub(super) fn renew(claim: &Claim, holder: &str, seconds: u64, time: Duration) -
     let mut steps =
         vec![step("test", HOLDER_FIELD, holder), step("add", RENEWED_FIELD, format_time(time))];
     if claim.is_detached {
-        // No pod holds the lease now, and earlier releases adopt only an identity without a host.
+        // No pod holds the lease now, so the identity names no host.
         steps.push(step("add", HOLDER_FIELD, identity_of(&claim.token, None)));
     }
     if seconds_of(claim) > seconds {

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::base::token::Token;
 use crate::protocol::poll_times::at_expiry;
-use crate::protocol::times::{TIMED, elapsed};
+use crate::protocol::times::elapsed;
 use crate::protocol::{WAITERS_SHOWN, Waiter};
 
 /// How many dead waiters a grant removes at most.
@@ -128,7 +128,7 @@ impl<E: TransactionError> Ledger<'_, E> {
         })?;
         let shown = living.into_iter().map(|waiter| Waiter {
             id: waiter.token.holder_id(),
-            waited: self.age_of(waiter.ticket).filter(|_| waiter.client.starts_with(TIMED)),
+            waited: self.age_of(waiter.ticket),
             label: waiter.label,
         });
         Ok(shown.collect())

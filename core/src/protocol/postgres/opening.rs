@@ -63,8 +63,6 @@ pub(super) struct ConnectionInfo {
     pub(super) session: Option<String>,
     /// Facts about the server and the connection for `fencelock doctor`, as lines of `name:value`.
     pub(super) report: String,
-    /// The version of the database's schema, which may be older than this client's.
-    pub(super) schema: u32,
     /// Whether the session has prepared [`Statement::FOR_SETS`].
     pub(super) has_prepared_sets: bool,
 }
@@ -143,10 +141,7 @@ async fn open_once(context: &LinkContext, listens: bool) -> Result<(Connection, 
         "postgres_version:{}\nschema_version:{schema}\nencrypted:{encrypted}\npush:{push}\n",
         primary.version
     );
-    Ok((
-        connection,
-        ConnectionInfo { client, push, pooled, session, report, schema, has_prepared_sets },
-    ))
+    Ok((connection, ConnectionInfo { client, push, pooled, session, report, has_prepared_sets }))
 }
 
 /// Makes a private session listen for a client's grants, and for forced releases.

@@ -39,10 +39,6 @@ const CANCEL: Statement = statement("cancel", "SELECT fencelock.cancel($1, $2)")
 const EXTEND: Statement = statement("extend", "SELECT fencelock.extend($1, $2, $3, $4, $5)");
 
 const WAITERS: &str = "SELECT *, fencelock.clock() FROM fencelock.waiters($1, $2)";
-/// Version 1 of the schema has no function for this. The list has no times, and may have dead
-/// waiters.
-const WAITERS_IN_SCHEMA_1: &str = "SELECT left(encode(sha256(convert_to(token, 'UTF8')), 'hex'), 8), \
-    label, 0, 0 FROM fencelock.waiter WHERE name = $1 ORDER BY ticket, token LIMIT $2";
 
 impl Statement {
     /// The frequent statements, which a private session prepares. The others are unnamed.
@@ -134,10 +130,7 @@ impl Call {
     /// Writes the statement and its values. The module `transaction` writes the framing around
     /// them.
     pub(super) fn write(&self, info: &ConnectionInfo, output: &mut Output) {
-        let Statement { mut name, mut sql } = self.statement;
-        if info.schema == 1 && sql == WAITERS {
-            sql = WAITERS_IN_SCHEMA_1;
-        }
+        let Statement { mut name, sql } = self.statement;
         let is_for_sets = || Statement::FOR_SETS.iter().any(|statement| statement.name == name);
         if info.pooled || !info.has_prepared_sets && is_for_sets() {
             // Use the unnamed statement, as a pooled session does not keep our prepared statements.

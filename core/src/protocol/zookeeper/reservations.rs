@@ -6,7 +6,7 @@
 //! that order, before it takes its own. No claim waits for a slow one.
 //!
 //! Claims are named by their nodes' sequence numbers. The table only orders a slot's holders: the
-//! slot's own node excludes them, also those of older releases, which ignore the table.
+//! slot's own node excludes them.
 
 use std::fmt;
 
@@ -74,25 +74,10 @@ impl Reservations {
         }
     }
 
-    /// Moves a claim to one of the `usable` slots, as another claim has the node of its own. Returns
-    /// false if no slot can be used.
-    ///
-    /// An `occupant` that is among the holders is of an older release, and trades slots with the
-    /// claim. Any other was released by force, and its client has yet to free the slot.
-    pub(super) fn move_away(
-        &mut self,
-        claim: i64,
-        occupant: Option<i64>,
-        usable: &[u16],
-        holders: &[i64],
-    ) -> bool {
+    /// Moves a claim to one of the `usable` slots, as the node of its own slot still belongs to a
+    /// claim that was released by force. Returns false if no slot can be used.
+    pub(super) fn move_away(&mut self, claim: i64, usable: &[u16], holders: &[i64]) -> bool {
         let Some(own) = self.slot_of(claim).map(usize::from) else { return false };
-        let occupant = occupant.filter(|occupant| holders.contains(occupant));
-        let theirs = occupant.and_then(|occupant| self.slot_of(occupant));
-        if let Some(theirs) = theirs.filter(|theirs| usable.contains(theirs)) {
-            self.0.swap(own, usize::from(theirs));
-            return true;
-        }
         let mut slots = usable.iter().map(|&slot| usize::from(slot));
         let Some(free) = slots.find(|&slot| self.is_free_for(slot, claim, holders)) else {
             return false;
@@ -147,17 +132,10 @@ mod tests {
     #[test]
     fn a_claim_moves_only_to_a_slot_that_no_later_claim_has_had() {
         let mut slots = table("5 6 7");
-        assert!(!slots.move_away(5, Some(1), &[1, 2], &[5, 6]));
-        assert!(slots.move_away(5, Some(1), &[1, 2, 3], &[5, 6]));
+        assert!(!slots.move_away(5, &[1, 2], &[5, 6]));
+        assert!(slots.move_away(5, &[1, 2, 3], &[5, 6]));
         assert_eq!(slots, table("~5 6 7 5"));
         slots.reserve_for(&[5, 6, 8]);
         assert_eq!(slots, table("8 6 7 5"));
-    }
-
-    #[test]
-    fn a_claim_trades_slots_with_a_holder_of_an_older_release() {
-        let mut slots = table("5 6");
-        assert!(slots.move_away(6, Some(5), &[0], &[5, 6]));
-        assert_eq!(slots, table("6 5"));
     }
 }

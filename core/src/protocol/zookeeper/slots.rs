@@ -32,8 +32,6 @@ impl SlotTaker<'_> {
     /// tried to create.
     pub(super) async fn take(&self, tried: &mut Option<u16>) -> Result<Option<u16>> {
         let mut usable: Vec<u16> = (0..self.count).collect();
-        // The node of the claim that has the slot which was tried last.
-        let mut occupant: Option<String> = None;
         loop {
             let Some(Snapshot { reservations: old, version, queue }) =
                 self.read(tried.is_some()).await?
@@ -47,11 +45,10 @@ impl SlotTaker<'_> {
             };
             let mut new = old.clone();
             new.reserve_for(&holders);
-            if new.slot_of(claim).is_none_or(|slot| !usable.contains(&slot)) {
-                let occupant = occupant.as_deref().and_then(|node| queue.number(node));
-                if !new.move_away(claim, occupant, &usable, &holders) {
-                    return Ok(None);
-                }
+            if new.slot_of(claim).is_none_or(|slot| !usable.contains(&slot))
+                && !new.move_away(claim, &usable, &holders)
+            {
+                return Ok(None);
             }
             // The client that wrote first has usually reserved this claim's slot, too.
             if new != old && !self.write(&new, version).await? {
@@ -59,12 +56,10 @@ impl SlotTaker<'_> {
             }
             let Some(slot) = new.slot_of(claim) else { return Ok(None) };
             *tried = Some(slot);
-            let owner = self.create(slot).await?;
-            if owner == self.node {
+            if self.create(slot).await? {
                 return Ok(Some(slot));
             }
             usable.retain(|&other| other != slot);
-            occupant = Some(owner);
         }
     }
 
@@ -102,9 +97,9 @@ impl SlotTaker<'_> {
         }
     }
 
-    /// Creates a slot's node unless it exists, and returns the name of the claim's node that has the
-    /// slot. That is this claim's also after a try whose reply was lost, and empty if it is unknown.
-    async fn create(&self, slot: u16) -> Result<String> {
+    /// Creates a slot's node unless it exists. Returns whether this claim has the slot, which it may
+    /// also have from an earlier try whose reply was lost.
+    async fn create(&self, slot: u16) -> Result<bool> {
         let path = slot_node(self.lock, slot);
         let creation = self.session.send(Request::Create {
             path: path.clone(),
@@ -114,14 +109,14 @@ impl SlotTaker<'_> {
         });
         let read = self.session.send(Request::Read { path, watch: false });
         match (creation.reply().await, read.reply().await) {
-            (Ok(_), _) => Ok(self.node.to_owned()),
+            (Ok(_), _) => Ok(true),
             (Err(Failure::Refused(Code::NODE_EXISTS)), Ok(Reply::Data { data, .. })) => {
-                Ok(String::from_utf8_lossy(&data).into_owned())
+                Ok(data == self.node.as_bytes())
             }
             (
                 Err(Failure::Refused(Code::NODE_EXISTS)),
                 Ok(_) | Err(Failure::Refused(Code::NO_NODE | Code::NO_AUTH)),
-            ) => Ok(String::new()),
+            ) => Ok(false),
             (Err(Failure::Refused(Code::NODE_EXISTS)), Err(failure)) | (Err(failure), _) => {
                 Err(failure.into_error(self.lock))
             }

@@ -20,9 +20,6 @@ fn with_schema(version: u32) -> Stage {
         .run("CREATE ROLE app LOGIN; ALTER DEFAULT PRIVILEGES REVOKE ALL ON FUNCTIONS FROM PUBLIC");
     owner.run(&postgres_schema());
     owner.run("DROP FUNCTION fencelock.adopt");
-    if version == 1 {
-        owner.run("DROP FUNCTION fencelock.waiters");
-    }
     owner.run(&format!(
         "CREATE OR REPLACE FUNCTION fencelock.version(OUT version integer, OUT oldest integer)
          LANGUAGE sql AS 'SELECT {version}, 1';
@@ -53,31 +50,31 @@ fn assert_app_can_work(stage: &Stage) {
 
 #[test]
 fn a_role_that_may_not_migrate_goes_on_with_the_older_schema() {
-    for older in [1, 2] {
-        let stage = with_schema(older);
-        assert_app_can_work(&stage);
-        assert_eq!(version(&stage), i64::from(older));
-        assert!(!stage.server.log().contains("ERROR"), "{}", stage.server.log());
-    }
+    let stage = with_schema(2);
+    assert_app_can_work(&stage);
+    assert_eq!(version(&stage), 2);
+    assert!(!stage.server.log().contains("ERROR"), "{}", stage.server.log());
 }
 
 #[test]
 fn a_role_that_owns_only_a_part_goes_on_with_the_older_schema() {
-    let stage = with_schema(1);
+    let stage = with_schema(2);
     stage.session().run(
         "GRANT CREATE ON SCHEMA fencelock TO app; ALTER FUNCTION fencelock.version OWNER TO app",
     );
     assert_app_can_work(&stage);
-    assert_eq!(version(&stage), 1);
+    assert_eq!(version(&stage), 2);
 }
 
 #[test]
 fn a_migration_passes_grants_on_to_new_functions_and_restores_no_revoked_one() {
-    let stage = with_schema(1);
+    let stage = with_schema(2);
     let mut owner = stage.session();
+    // The migration must create a function that the checks below call.
+    owner.run("DROP FUNCTION fencelock.waiters");
     owner.run("CREATE ROLE other; REVOKE ALL ON FUNCTION fencelock.force_release FROM app");
     drop(stage.client());
-    assert!(version(&stage) > 1);
+    assert!(version(&stage) > 2);
     assert_app_can_work(&stage);
     for (role, function) in [("app", "force_release(text)"), ("other", "waiters(text, integer)")] {
         let may =

@@ -1,4 +1,4 @@
--- waiters | KEYS L f q w | ARGV most | time in µs, then per living waiter {its hash, label, when it joined in µs or 0}
+-- waiters | KEYS L f q w | ARGV most | time in µs, then per living waiter {its hash, label, when it joined in µs}
 local call = redis.call
 local Q, W, most = KEYS[3], KEYS[4], tonumber(ARGV[1])
 local COUNT = {P = 'NUMSUB', S = 'SHARDNUMSUB'}
@@ -25,9 +25,7 @@ repeat
     local token = entries[i]
     local client, mode, label = string.match(call('HGET', W, token) or '', '^(%S+) %d+ (%S+) ?(.*)')
     if client and is_client_alive(client, mode) then
-      -- Only the tickets of clients with the prefix t: are times. An older client's is the last ticket + 1.
-      local joined = string.sub(client, 1, 2) == 't:' and tonumber(entries[i + 1]) or 0
-      waiters[#waiters + 1] = {string.sub(redis.sha1hex(token), 1, 8), label, joined}
+      waiters[#waiters + 1] = {string.sub(redis.sha1hex(token), 1, 8), label, tonumber(entries[i + 1])}
       if #waiters > most then return waiters end
     end
   end
