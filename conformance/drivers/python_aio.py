@@ -61,7 +61,6 @@ def err(error: fencelock.FencelockError) -> str:
 
 
 def build_lock(args: Fields) -> fencelock.aio.Lock:
-    # The last release lacks the `group` option, so pass it only if it is given.
     group: dict[str, Any] = {"group": args["group"]} if "group" in args else {}
     return clients[args["client"]].lock(
         args["name"],
@@ -94,7 +93,6 @@ async def read_credentials(path: str) -> tuple[str, str]:
 
 async def connect(args: Fields) -> str:
     timeout = int(args.get("response_timeout", "5000")) / 1000
-    # The last release lacks these options. Pass only the given ones.
     options: dict[str, Any] = {"lazy": True} if "lazy" in args else {}
     if "credentials" in args:
         options["credentials"] = lambda: read_credentials(args["credentials"])
@@ -121,8 +119,7 @@ def lease_fields(lease: fencelock.aio.Lease) -> dict[str, int]:
 
 
 def waited(lease: fencelock.aio.Lease) -> int:
-    # The last release lacks this attribute.
-    return int(getattr(lease, "waited", 0) * 1e9)
+    return int(lease.waited * 1e9)
 
 
 def store_lease(args: Fields, lease: fencelock.aio.Lease) -> str:

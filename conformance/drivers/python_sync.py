@@ -73,25 +73,19 @@ def err(error: fencelock.FencelockError) -> str:
 
 
 def build_lock(args: Fields) -> fencelock.Lock:
-    # This driver also runs the last release, which lacks these options. Pass only the given ones.
-    kind: dict[str, Any] = {"shared": True} if "shared" in args else {}
-    if "slots" in args:
-        kind["slots"] = int(args["slots"])
-    if "group" in args:
-        kind["group"] = args["group"]
-    if "linger" in args:
-        kind["linger"] = int(args["linger"]) / 1000
-    if "confirm_release" in args:
-        kind["confirm_release"] = args["confirm_release"] == "1"
-    if "outlast_outage" in args:
-        kind["outlast_outage"] = args["outlast_outage"] == "1"
+    group: dict[str, Any] = {"group": args["group"]} if "group" in args else {}
     return clients[args["client"]].lock(
         args["name"],
         renew=args.get("renew") != "0",
         max_hold=int(args["max_hold"]) / 1000 if "max_hold" in args else None,
         min_replicas=int(args.get("min_replicas", "0")),
+        shared="shared" in args,
+        slots=int(args["slots"]) if "slots" in args else None,
+        linger=int(args["linger"]) / 1000 if "linger" in args else None,
+        confirm_release=args.get("confirm_release") != "0",
+        outlast_outage=args.get("outlast_outage") == "1",
         **ttl_and_label(args),
-        **kind,
+        **group,
     )
 
 
@@ -106,7 +100,6 @@ def read_credentials(path: str) -> tuple[str, str]:
 
 def connect(args: Fields) -> str:
     timeout = int(args.get("response_timeout", "5000")) / 1000
-    # The last release lacks these options. Pass only the given ones.
     options: dict[str, Any] = {"lazy": True} if "lazy" in args else {}
     if "credentials" in args:
         options["credentials"] = lambda: read_credentials(args["credentials"])
@@ -129,13 +122,12 @@ def lease_fields(lease: fencelock.Lease) -> dict[str, int]:
         "fence": lease.fence,
         "remaining": int(lease.remaining() * 1e9),
         "replicas": lease.replicas,
-        "slot": getattr(lease, "slot", 0),
+        "slot": lease.slot,
     }
 
 
 def waited(lease: fencelock.Lease) -> int:
-    # The last release lacks this attribute.
-    return int(getattr(lease, "waited", 0) * 1e9)
+    return int(lease.waited * 1e9)
 
 
 def store_lease(args: Fields, lease: fencelock.Lease) -> str:
@@ -279,7 +271,7 @@ def inspect(args: Fields) -> str:
     holder = {
         "foreign": int(first.foreign),
         "label": first.label,
-        "slot": getattr(first, "slot", 0),
+        "slot": first.slot,
     }
     fence = {} if first.fence is None else {"fence": first.fence}
     return ok(holders=len(inspection.holders), waiters=inspection.waiters, **holder, **fence)

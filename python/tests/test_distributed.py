@@ -448,13 +448,10 @@ def test_the_holder_shows_its_label(client: fencelock.Client, name: str) -> None
         DistributedLock(name, label="x" * 129)
 
 
-def test_a_pickle_of_the_first_release_gets_the_default_label(
+def test_the_default_label_names_the_host_and_the_process(
     client: fencelock.Client, name: str
 ) -> None:
-    lock = DistributedLock.__new__(DistributedLock)
-    options = {"_url": None, "_ttl": 10, "_limit": 5.0, "_client": None, "_thread_local": True}
-    lock.__setstate__({"lock_name": name, **options})
-    assert label_of(lock, client) == f"{socket.gethostname()} pid={os.getpid()}"
+    assert label_of(DistributedLock(name), client) == f"{socket.gethostname()} pid={os.getpid()}"
 
 
 def test_changing_lock_name_changes_the_lock(name: str, raw: redis.Redis) -> None:

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 import redis
@@ -191,3 +192,17 @@ def test_the_wrong_kind_of_with_is_explained(
                     pass
 
     run(main())
+
+
+CLASSES = [
+    *(fencelock.Client, fencelock.Lock, fencelock.Lease, fencelock.DistributedLock),
+    *(fencelock.aio.Client, fencelock.aio.Lock, fencelock.aio.Lease),
+]
+
+
+@pytest.mark.parametrize("cls", CLASSES, ids=lambda cls: f"{cls.__module__}.{cls.__name__}")
+def test_every_name_in_dir_can_be_read(cls: type[object]) -> None:
+    """Mocks, documentation tools and debuggers read every name that `dir` lists."""
+    assert [name for name in dir(cls) if not hasattr(cls, name)] == []
+    assert inspect.getmembers(cls)
+    assert mock.create_autospec(cls)

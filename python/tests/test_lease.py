@@ -4,7 +4,7 @@ import asyncio
 import gc
 import queue
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import pytest
 import redis
@@ -118,6 +118,21 @@ def test_on_lost_is_called_for_a_lease_that_its_holder_drops_at_once(
     gc.collect()
     go_on.set()
     assert lost.get(timeout=HANG_LIMIT).fence == fence
+
+
+def test_a_generator_function_works_as_on_lost(client: fencelock.Client, name: str) -> None:
+    events = []
+
+    def on_lost(lease: fencelock.Lease) -> Iterator[None]:
+        events.append(lease.name)
+        yield
+        events.append("to its end")
+
+    lease = client.lock(name, on_lost=on_lost).acquire()
+    client.force_release(name)
+    eventually(lambda: events == [name, "to its end"], "the callback")
+    with pytest.raises(fencelock.LockLostError):
+        lease.release()
 
 
 def test_invalid_callbacks_are_rejected_at_once(client: fencelock.Client, name: str) -> None:

@@ -258,6 +258,19 @@ def test_with_that_ends_in_another_thread_releases_only_its_own_lease(
         assert not lease.is_held()
 
 
+def test_a_lock_is_entered_and_left_by_two_functions(client: fencelock.Client, name: str) -> None:
+    lock = client.lock(name)
+    with ThreadPoolExecutor(1) as pool:
+        for thread in (None, pool):
+            lock.__enter__()
+            assert client.lock(name).try_acquire() is None
+            if thread is None:
+                lock.__exit__(None, None, None)
+            else:
+                thread.submit(lock.__exit__, None, None, None).result(HANG_LIMIT)
+            client.lock(name).acquire(HANG_LIMIT).release()
+
+
 def test_a_lock_is_entered_without_a_calling_frame(client: fencelock.Client, name: str) -> None:
     lock = client.lock(name)
     _thread.start_new_thread(lock.__enter__, ())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import pickle
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
@@ -260,5 +261,44 @@ def test_a_reading_task_may_read_again_unless_a_writer_waits(name: str) -> None:
     async def write(client: fencelock.aio.Client) -> None:
         async with client.lock(name):
             pass
+
+    asyncio.run(main())
+
+
+@pytest.mark.usefixtures("url")
+def test_a_deadlock_with_a_timeout_is_also_a_timeout_error(name: str) -> None:
+    """The holder may call a helper that catches the timeout, and skips its work."""
+    client = fencelock.connect()
+    distributed = fencelock.DistributedLock(name)
+    with client.lock(name):
+        for wait in (client.lock(name).acquire, distributed.acquire, acquire_all(client, name)):
+            with pytest.raises(fencelock.AcquireTimeoutError) as caught:
+                wait(timeout=HANG_LIMIT)
+            assert isinstance(caught.value, fencelock.WouldDeadlockError)
+            assert isinstance(caught.value, TimeoutError)
+            assert (caught.value.kind, caught.value.lock) == ("would_deadlock", name)
+            assert pickle.loads(pickle.dumps(caught.value)).lock == name
+        # Without a timeout, the error is no `TimeoutError`.
+        with pytest.raises(fencelock.WouldDeadlockError) as endless:
+            client.lock(name).acquire()
+        assert not isinstance(endless.value, TimeoutError)
+    client.close()
+
+
+def acquire_all(client: fencelock.Client, name: str) -> Any:
+    return client.lock_all([client.lock(name), client.lock(f"{name}-2")]).acquire
+
+
+@pytest.mark.usefixtures("url")
+def test_a_deadlock_under_an_asyncio_timeout_is_a_timeout_error(name: str) -> None:
+    async def main() -> None:
+        async with fencelock.aio.connect() as client:
+            lock = client.lock(name)
+            async with lock:
+                with pytest.raises(TimeoutError):
+                    async with asyncio.timeout(0.05), lock.acquire():
+                        pytest.fail("not free")
+                with pytest.raises(TimeoutError):
+                    await asyncio.wait_for(lock.acquire(), 0.05)
 
     asyncio.run(main())

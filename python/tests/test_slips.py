@@ -31,8 +31,10 @@ def warnings_with(text: str, caplog: Log) -> int:
     return sum(text in message for message in caplog.messages)
 
 
-def test_a_decorator_is_no_result_and_no_lock(locks: Any, caplog: Log) -> None:
+def test_a_decorator_is_no_result_and_no_lock(locks: Any) -> None:
     async def misuse(decorator: Any) -> None:
+        with pytest.raises(TypeError, match="is a decorator"):
+            bool(decorator)
         with pytest.raises(TypeError, match="is a decorator"), decorator:
             pass
         with pytest.raises(TypeError, match="is a decorator"):
@@ -41,10 +43,6 @@ def test_a_decorator_is_no_result_and_no_lock(locks: Any, caplog: Log) -> None:
     for client in (locks, fencelock.aio.connect("memory:", lazy=True)):
         for decorator in (client.every("a", HOUR), client.locked("a"), client.locked(lambda: "a")):
             asyncio.run(misuse(decorator))
-        with pytest.raises(TypeError, match="is a decorator"):
-            bool(client.every("a", HOUR))
-        assert client.locked("a")
-    assert warnings_with("is always true", caplog) == 1
 
 
 @pytest.mark.parametrize(

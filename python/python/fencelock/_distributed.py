@@ -197,11 +197,6 @@ class DistributedLock:
         lock_name: The lock's name.
     """
 
-    # Defaults for pickles of earlier releases, which lack these attributes.
-    _group: str = DEFAULT_GROUP
-    _label: str = ""
-    _server: Server | None = None
-
     def __init__(
         self,
         lock_name: str,

@@ -30,10 +30,6 @@ _MISUSE = (
     "client.locked(name) is a decorator, and has taken no lock; write it with @ above a function. "
     "For a block, use client.lock(name); to see who holds a lock, client.inspect(name).holder"
 )
-_ALWAYS_TRUE = (
-    "client.locked(name) is a decorator, which is always true, and has taken no lock; to see who "
-    "holds a lock, use client.inspect(name).holder. Test an optional decorator by `is not None`"
-)
 
 _sync_lease: ContextVar[Lease] = ContextVar("fencelock.current_lease")
 _async_lease: ContextVar[AsyncLease] = ContextVar("fencelock.aio.current_lease")
@@ -133,7 +129,7 @@ def locked(
 
         return call
 
-    return as_decorator(_check_parentheses(name, decorate), _MISUSE, truth_warning=_ALWAYS_TRUE)
+    return as_decorator(_check_parentheses(name, decorate), _MISUSE)
 
 
 def locked_async(
@@ -169,4 +165,4 @@ def locked_async(
 
         return call
 
-    return as_decorator(_check_parentheses(name, decorate), _MISUSE, truth_warning=_ALWAYS_TRUE)
+    return as_decorator(_check_parentheses(name, decorate), _MISUSE)

@@ -29,7 +29,6 @@ from fencelock._arguments._options import (
 from fencelock._arguments._templates import LockName
 from fencelock._every import NO_JOB, Decorator, decorator, periodic_lock, run_if_due
 from fencelock._locked import P, R, locked
-from fencelock._pickles import keep_setstate
 from fencelock._process import _greenlets
 from fencelock._process._clients import live_clients
 from fencelock._process._credentials import CredentialsFunction
@@ -42,7 +41,6 @@ from fencelock.lock import Lock
 from fencelock.recipes import Election, Job, Leases, Locks, once_lock, run_once, to_locks
 
 
-@keep_setstate
 @dataclass(frozen=True, slots=True)
 class Holder:
     """A client that holds a lock.
@@ -65,14 +63,7 @@ class Holder:
     label: str
     slot: int = 0
 
-    def __setstate__(self, state: list[Any]) -> None:
-        """Restores a pickle of any release. Those of the first release lack `slot`."""
-        Holder.__init__(self, *state)
 
-    _setstate = __setstate__
-
-
-@keep_setstate
 @dataclass(frozen=True, slots=True, init=False)
 class Inspection:
     """The holders and waiters of a lock.
@@ -104,12 +95,6 @@ class Inspection:
         parts = {"name": name, "holders": known, "waiters": waiters}
         for part, value in (parts | {"holder": known[0] if known else None}).items():
             object.__setattr__(self, part, value)
-
-    def __setstate__(self, state: list[Any]) -> None:
-        """Restores a pickle of any release. The first release stored one holder, or None."""
-        Inspection.__init__(self, *state[:3])
-
-    _setstate = __setstate__
 
 
 def to_inspection(name: str, parts: _native._InspectionParts) -> Inspection:
@@ -779,13 +764,3 @@ def close_all() -> None:
     _native.close_all([])
     for closing in [hub.begin(client.begin_close) for client in clients]:
         hub.finish(*closing)
-
-
-def inspection(name: str, parts: _native._InspectionParts) -> Inspection:
-    """The name of `to_inspection` in earlier releases."""
-    return to_inspection(name, parts)
-
-
-def finish_all() -> None:
-    """The name of `wait_for_grace_periods` in earlier releases."""
-    wait_for_grace_periods()

@@ -215,8 +215,3 @@ def exit_scope(release: Callable[[], object], failure: BaseException | None) -> 
         note_loss(failure, loss)
     except FencelockError as error:
         log_unconfirmed_release(error)
-
-
-def leave(release: Callable[[], object], failure: BaseException | None) -> None:
-    """The name of `exit_scope` in earlier releases."""
-    exit_scope(release, failure)

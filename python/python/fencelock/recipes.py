@@ -473,8 +473,3 @@ def run_job(job: Job, lease: Lease, *, is_periodic: bool = False) -> None:
         if is_periodic:
             refuse_unstarted_generator(result)
     _greenlets.call(lease._native.mark_done, lease._native.begin_mark_done)
-
-
-def arguments(job: Callable[..., object], lease: LeaseT) -> tuple[LeaseT, ...]:
-    """The name of `job_arguments` in earlier releases."""
-    return job_arguments(job, lease)

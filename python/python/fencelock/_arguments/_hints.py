@@ -6,7 +6,6 @@ import functools
 from collections.abc import Callable, Mapping
 from typing import Final, NoReturn, Self, TypeVar, cast
 
-from fencelock._arguments._warnings import warn_once
 from fencelock.errors import InvalidArgumentError
 
 ClassT = TypeVar("ClassT", bound=type)
@@ -52,11 +51,10 @@ def async_only(cls: str) -> Hint:
 class _Decorator:
     """A decorator that raises `TypeError` when it is used as a result or as a lock."""
 
-    def __init__(
-        self, decorate: Callable[..., object], misuse: str, truth_warning: str | None
-    ) -> None:
+    def __init__(self, decorate: Callable[..., object], misuse: str) -> None:
         functools.update_wrapper(self, decorate)
-        self._decorate, self._misuse, self._truth_warning = decorate, misuse, truth_warning
+        self._decorate = decorate
+        self._misuse = misuse
 
     def __call__(self, /, *args: object, **kwargs: object) -> object:
         return self._decorate(*args, **kwargs)
@@ -64,24 +62,15 @@ class _Decorator:
     def _refuse(self, *_arguments: object) -> NoReturn:
         raise TypeError(self._misuse)
 
-    def __bool__(self) -> bool:
-        if self._truth_warning is None:
-            self._refuse()
-        warn_once(self._truth_warning)
-        return True
-
-    __enter__ = __exit__ = __aenter__ = __aexit__ = __await__ = _refuse
+    __bool__ = __enter__ = __exit__ = __aenter__ = __aexit__ = __await__ = _refuse
 
 
-def as_decorator(
-    decorate: DecoratorT, misuse: str, *, truth_warning: str | None = None
-) -> DecoratorT:
+def as_decorator(decorate: DecoratorT, misuse: str) -> DecoratorT:
     """Makes `if`, `with` and `await` of a decorator fail with the message `misuse`.
 
-    A plain function is true, so an `if` would run its work without the lock. With
-    `truth_warning`, an `if` only logs that, as programs write `guard(f) if guard else f`.
+    A plain function is true, so an `if` would run its work without the lock.
     """
-    return cast("DecoratorT", _Decorator(decorate, misuse, truth_warning))
+    return cast("DecoratorT", _Decorator(decorate, misuse))
 
 
 _SLEEP_HINT = "leave it out: waiters don't poll, as the server notifies the first one in the queue"

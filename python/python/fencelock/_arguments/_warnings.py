@@ -1,4 +1,4 @@
-"""Logs likely mistakes in programs that must keep working."""
+"""Logs likely mistakes that can't be refused, as a correct program may do the same."""
 
 from __future__ import annotations
 

@@ -552,7 +552,7 @@ class DropInBase(Generic[ClientT]):
         return self._former_client(token, current) or current
 
     def _may_be_lease(self) -> bool:
-        """Whether the token may belong to a lease, such as one from an earlier release's drop-in.
+        """Whether the token may belong to a lease, rather than to a lock with a fixed expiry.
 
         The server caps a lease at its TTL, even after a script has extended it. So the caller first
         has the engine add 0 s, which turns a lease into a lock with a fixed expiry.

@@ -16,7 +16,6 @@ from urllib.parse import quote
 
 from fencelock._arguments._options import TlsParts
 from fencelock._arguments._signatures import read_signature
-from fencelock._pickles import keep_setstate
 from fencelock.errors import InvalidArgumentError
 
 
@@ -121,11 +120,9 @@ class Provider:
         return id(self._provider)
 
     def __reduce__(self) -> tuple[object, ...]:
-        # Earlier releases read only the short form.
-        return Provider, (self._provider, True) if self._is_awaited else (self._provider,)
+        return Provider, (self._provider, self._is_awaited)
 
 
-@keep_setstate
 @dataclass(frozen=True, slots=True, weakref_slot=True, repr=False)
 class Server:
     """A server's URL, TLS options and provider. It has no `repr`, as all may contain secrets."""
@@ -133,16 +130,6 @@ class Server:
     url: str
     tls: TlsParts = NO_TLS
     provider: Provider | None = None
-
-    def __setstate__(self, state: list[Any]) -> None:
-        """Restores a pickle of any release. Earlier ones lack `provider`."""
-        Server.__init__(self, *state)
-
-    _setstate = __setstate__
-
-
-# A pickle names the module of each class. Earlier releases can read it only under this name.
-Provider.__module__ = Server.__module__ = "fencelock._redis_clients"
 
 
 @dataclass(frozen=True, slots=True)

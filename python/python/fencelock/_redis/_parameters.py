@@ -1,7 +1,6 @@
 """Reports fencelock's own URL parameters in a Redis client that was made from such a URL.
 
-They are not followed: earlier releases and the library's own locks ignore them, and would then not
-be excluded.
+They are not followed: the library's own locks ignore them, and would then not be excluded.
 """
 
 from __future__ import annotations
