@@ -2,7 +2,6 @@
 
 require_relative "helper"
 require "socket"
-require "stringio"
 require "uri"
 
 # Tests a held set, as far as the scenarios of all languages can't.
@@ -98,12 +97,12 @@ class TestLeases < Minitest::Test
     assert_equal %w[a b 3 d], names
   end
 
-  def test_a_block_that_gets_only_the_first_lease_is_warned_of
-    Fencelock.logger = Logger.new(log = StringIO.new, level: :warn)
-    locks.synchronize { |first, *| first }
-    assert_empty log.string
-    2.times { assert_equal("a", locks.synchronize { |first| first.check || first.name }) }
-    assert_equal 1, log.string.scan("with_locks").size
+  def test_a_block_that_would_get_only_the_first_lease_is_refused
+    error = assert_raises(Fencelock::InvalidArgumentError) { locks.synchronize { |leases| flunk "got #{leases.name}" } }
+    assert_includes error.message, "with_locks"
+    assert_empty @client.list
+    assert_equal("a", locks.synchronize { |first, *| first.name })
+    assert_equal("a", @client.lock_all("a").synchronize { |only| only.check || only.name })
   end
 
   def test_a_block_that_would_be_skipped_is_bad_input

@@ -34,8 +34,8 @@ module Fencelock
     TERMS = "fencelock_terms"
 
     class << self
-      # Returns the lock that a payload names. A payload of an earlier release has no terms. Its strategy is then nil,
-      # and its lock can only be freed or left as it is.
+      # Returns the lock that a payload names. A payload that is stored in a queue may lack the terms. Its strategy is
+      # then nil, and its lock can only be freed or left as it is.
       def read(client, payload, id)
         strategy, ttl = payload[TERMS]
         JobFetch.current&.find(client, payload[NAME], id) ||

@@ -3,15 +3,6 @@
 module Fencelock
   # Up to 10,000 locks that are held together: all or none. {Client#lock_all} makes it.
   class Locks
-    @first_only_warning = [
-      "the block of lock_all(…).synchronize has one parameter, which gets only the first lease; " \
-      "use with_locks { |leases| … } for all of them, or write |first, *|"
-    ]
-
-    # Warns once in a process, as `check` or a fenced write on that parameter would cover only one lock.
-    # @api private
-    def self.warn_of_first_only = @first_only_warning.pop&.then { |text| Fencelock.logger.warn(LogMessage.new(text)) }
-
     # @api private
     def initialize(locks)
       raise Fencelock.invalid("lock_all was given no locks; give at least one") if locks.empty?
@@ -39,8 +30,15 @@ module Fencelock
     end
 
     # As {#with_locks}, but the block gets each lease as an argument of its own: `|from, to|` or `|*leases|`.
+    #
+    # Raises {InvalidArgumentError} if there are several locks, and the block has one parameter. That would get only the
+    # first lease, so `check` or a fenced write on it would cover only one lock.
     def synchronize(timeout: nil, &block)
-      Locks.warn_of_first_only if block&.arity == 1 && @locks.size > 1
+      if block&.arity == 1 && @locks.size > 1
+        raise Fencelock.invalid("the block of lock_all(…).synchronize has one parameter, which would get only the " \
+                                "first lease; use with_locks { |leases| … } for all of them, or write |first, *|")
+      end
+
       with_locks(timeout:) { |leases| yield(*leases) }
     end
 
