@@ -186,35 +186,6 @@ public open class Client internal constructor(internal val handle: Long, interna
         return lock
     }
 
-    @JvmSynthetic
-    @Deprecated("Programs that were compiled without outlastOutage call this one.", level = DeprecationLevel.HIDDEN)
-    public fun lock(
-        name: String,
-        ttl: KotlinDuration? = null,
-        renew: Boolean = true,
-        maxHold: KotlinDuration? = null,
-        minReplicas: Int = REPLICAS_OF_URL,
-        shared: Boolean = false,
-        slots: Int? = null,
-        linger: KotlinDuration? = null,
-        label: String = "",
-        group: String? = null,
-    ): Lock = lock(name, ttl, renew, maxHold, minReplicas, shared, slots, linger, label, group, outlastOutage = false)
-
-    @JvmSynthetic
-    @Deprecated("Programs that were compiled without the option group call this one.", level = DeprecationLevel.HIDDEN)
-    public fun lock(
-        name: String,
-        ttl: KotlinDuration? = null,
-        renew: Boolean = true,
-        maxHold: KotlinDuration? = null,
-        minReplicas: Int = REPLICAS_OF_URL,
-        shared: Boolean = false,
-        slots: Int? = null,
-        linger: KotlinDuration? = null,
-        label: String = "",
-    ): Lock = lock(name, ttl, renew, maxHold, minReplicas, shared, slots, linger, label, group = null)
-
     /**
      * Combines 1 to 10,000 different locks, which are then acquired together: all of them, or none. They may belong to
      * other clients. Callers can't deadlock, in whatever order they name the locks.
