@@ -2,13 +2,11 @@ package io.github.fencelock.shedlock
 
 import io.github.fencelock.Client
 import io.github.fencelock.ClosedException
-import io.github.fencelock.DeniedException
 import io.github.fencelock.Fencelock
 import io.github.fencelock.FencelockException
 import io.github.fencelock.InternalFencelockApi
 import io.github.fencelock.KeyCheck
 import io.github.fencelock.Lease
-import io.github.fencelock.Lock
 import io.github.fencelock.LockLostException
 import io.github.fencelock.UnavailableException
 import io.github.fencelock.UnsupportedException
@@ -30,7 +28,6 @@ import java.util.concurrent.ScheduledThreadPoolExecutor
 import java.util.concurrent.TimeUnit.MILLISECONDS
 import java.util.concurrent.TimeUnit.NANOSECONDS
 import java.util.concurrent.TimeUnit.SECONDS
-import java.util.concurrent.atomic.AtomicBoolean
 
 /** The shortest TTL that fencelock accepts. */
 private val MIN_TTL: Duration = Duration.ofMillis(50)
@@ -83,19 +80,16 @@ public class FencelockLockProvider private constructor(
     private val prefix: String,
     private val ttl: Duration?,
     redis: Any,
-    private val allowsBareName: Boolean,
 ) : ExtensibleLockProvider,
     AutoCloseable {
     /**
-     * Makes a provider that locks `job-lock:default:<name>`. If the server forbids that key, it warns, and locks the
-     * job's bare name instead.
+     * Makes a provider that locks `job-lock:default:<name>`.
      *
      * @param ttl How long a host may be cut off before another one runs its job: 50 ms to 1 h. Default: the job's
      * `lockAtMostFor`.
      */
     @JvmOverloads
-    public constructor(client: Client, ttl: Duration? = null) :
-        this(DEFAULT_PREFIX, ttl, client, allowsBareName = true)
+    public constructor(client: Client, ttl: Duration? = null) : this(DEFAULT_PREFIX, ttl, client)
 
     /**
      * Makes a provider with the arguments and the keys of ShedLock's providers for Redis: `job-lock:default:<name>` by
@@ -110,7 +104,7 @@ public class FencelockLockProvider private constructor(
         environment: String = "default",
         keyPrefix: String = "job-lock",
         ttl: Duration? = null,
-    ) : this("$keyPrefix:$environment:", ttl, redis, allowsBareName = false)
+    ) : this("$keyPrefix:$environment:", ttl, redis)
 
     init {
         require(ttl == null || ttl in MIN_TTL..MAX_RENEWED_TTL) { "the ttl is $ttl; give 50 ms to 1 h" }
@@ -132,8 +126,6 @@ public class FencelockLockProvider private constructor(
 
     /** The jobs that have already caused the warning about a renewed lock. */
     private val warnedJobs = ConcurrentHashMap.newKeySet<String>()
-
-    private val hasWarnedOfBareName = AtomicBoolean()
 
     override fun lock(configuration: LockConfiguration): Optional<SimpleLock> = try {
         require(configuration.lockAtMostFor >= Duration.ofMillis(1)) {
@@ -186,15 +178,15 @@ public class FencelockLockProvider private constructor(
     private fun acquire(configuration: LockConfiguration, ttl: Duration?): JobLock? {
         val name = configuration.name
         val renewedTtl = minOf(ttl ?: MAX_RENEWED_TTL, maxOf(MIN_TTL, configuration.lockAtMostFor))
-        fun describe(key: String): Lock = client.lock(key).group(groupOf(name)).run {
+        val keyName = prefix + name
+        val lock = client.lock(keyName).group(groupOf(name)).run {
             if (ttl == null) expireAfter(longestHold(configuration)) else ttl(renewedTtl)
         }
         var lease: Lease? = null
         var registration: AutoCloseable? = null
         var held: JobLock? = null
         try {
-            lease = acquireJobKey(name, ::describe) ?: return null
-            val keyName = lease.name
+            lease = lock.tryAcquireBlocking().orElse(null) ?: return null
             if (ttl == null && client.isClosable()) {
                 registration = client.registerJob {
                     client.lock("$keyName:running").group(AUX_GROUP).shared(true).ttl(renewedTtl)
@@ -211,26 +203,6 @@ public class FencelockLockProvider private constructor(
         } finally {
             if (held == null) registration.use { loggingFailure { lease?.close() } }
         }
-    }
-
-    /** Acquires the job's lock; null if it is taken. An ACL for earlier versions may allow only the bare name. */
-    private fun acquireJobKey(name: String, describe: (String) -> Lock): Lease? = try {
-        describe(prefix + name).tryAcquireBlocking().orElse(null)
-    } catch (denied: DeniedException) {
-        if (!allowsBareName) throw denied
-        try {
-            describe(name).tryAcquireBlocking().orElse(null).also { warnOfBareName(name) }
-        } catch (alsoDenied: DeniedException) {
-            // The first error names the key that the user should allow.
-            throw denied.apply { addSuppressed(alsoDenied) }
-        }
-    }
-
-    private fun warnOfBareName(name: String) {
-        if (hasWarnedOfBareName.getAndSet(true)) return
-        val line = "the server forbids the lock $prefix$name, so this host locks $name, and excludes only hosts with " +
-            "the same permissions; allow ~job-lock:* ~{job-lock:* for all hosts while no job runs"
-        log.log(System.Logger.Level.WARNING, line)
     }
 
     /** Returns whether no guard of an earlier run blocks the job, and sets this run's guard if it needs one. */

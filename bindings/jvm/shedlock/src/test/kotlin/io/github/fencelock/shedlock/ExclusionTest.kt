@@ -17,7 +17,7 @@ private val ONE_HOUR: Duration = Duration.ofHours(1)
 /** A host's provider. A crash frees its keys early if it `renews` them. */
 private class Host(val name: String, val provider: LockProvider, val renews: Boolean)
 
-/** Tests that today's providers and the released ones exclude each other, in both directions. */
+/** Tests that providers with and without a `ttl` exclude each other, in both directions. */
 class ExclusionTest(@param:TempDir private val folder: Path) {
     private var jobs = 0
 
@@ -29,19 +29,14 @@ class ExclusionTest(@param:TempDir private val folder: Path) {
     fun `in a file`() = testAllPairs("file:${folder.resolve("locks")}", isRedis = false)
 
     private fun testAllPairs(url: String, isRedis: Boolean) = Fencelock.connectBlocking(url).use { client ->
-        val current = listOf(null, ONE_HOUR).flatMap { ttl ->
+        val hosts = listOf(null, ONE_HOUR).flatMap { ttl ->
             listOf(
-                Host("today's, ttl $ttl", FencelockLockProvider(client, "default", ttl = ttl), ttl != null),
-                Host("today's of a client, ttl $ttl", FencelockLockProvider(client, ttl), ttl != null),
+                Host("ttl $ttl, an environment", FencelockLockProvider(client, "default", ttl = ttl), ttl != null),
+                Host("ttl $ttl, only a client", FencelockLockProvider(client, ttl), ttl != null),
             )
         }
-        val all = current + listOf(
-            Host("ef130c7e", ProviderOfEf130c7e(client), renews = true),
-            Host("d5c6ccda", ProviderWithBareName(client, setsGuards = true), renews = false),
-            Host("e043aae4", ProviderWithBareName(client, setsGuards = !isRedis), renews = false),
-        )
-        for (first in all) {
-            for (second in if (first in current) all else current) testPair(client, first, second, isRedis)
+        for (first in hosts) {
+            for (second in hosts) testPair(client, first, second, isRedis)
         }
     }
 

@@ -1,6 +1,7 @@
 package io.github.fencelock.shedlock
 
 import io.github.fencelock.ClosedException
+import io.github.fencelock.DeniedException
 import io.github.fencelock.Fencelock
 import io.github.fencelock.Measurements
 import io.github.fencelock.Series
@@ -166,6 +167,17 @@ class FencelockLockProviderTest : AbstractExtensibleLockProviderIntegrationTest(
         client.lock("report").acquireBlocking().use { provider.lock(job(Duration.ofHours(1))).orElseThrow() }
         assertEquals(0, client.inspectBlocking("report:lockAtLeastFor").holders.size)
         assertTrue(FencelockLockProvider(client, "staging").lock(job()).isPresent)
+    }
+
+    @Test
+    fun `a job whose key the server forbids is refused, even if its bare name is allowed`() {
+        Redis(folder).use { redis ->
+            assertEquals("OK", redis.cli("acl", "setuser", "default", "resetkeys", "~report*", "~{report*"))
+            Fencelock.connectBlocking(redis.url).use { restricted ->
+                restricted.lock("report").acquireBlocking().close()
+                assertThrows<DeniedException> { FencelockLockProvider(restricted).lock(job()) }
+            }
+        }
     }
 
     @Test
