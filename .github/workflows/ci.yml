@@ -22,7 +22,7 @@ jobs:
       options: --init --privileged
     steps:
       - uses: actions/checkout@v7
-        # The C programs of earlier releases come from the history.
+        # The last release's client and C programs come from the history.
         with: { persist-credentials: false, fetch-depth: 0 }
       - uses: ./.github/actions/tools
       - run: .ci/run

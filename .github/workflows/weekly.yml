@@ -31,7 +31,7 @@ jobs:
       CARGO_INCREMENTAL: 0
     steps:
       - uses: actions/checkout@v7
-        # `upgrade` and Rust's API check build the last release from the history.
+        # The last release's client and C programs come from the history.
         with: { persist-credentials: false, fetch-depth: 0 }
       - uses: ./.github/actions/tools
       - run: scripts/setup/setup.sh all rails lint_rust

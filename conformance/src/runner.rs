@@ -12,7 +12,7 @@ use crate::driver::Language;
 use crate::postgres::PostgresFixture;
 use crate::redis_group::RedisGroup;
 pub use crate::scenario::Scenario;
-use crate::selection::{Cast, Selection};
+use crate::selection::{Cast, Selection, named_scenarios};
 use crate::stage::Stage;
 use crate::wine;
 use crate::zookeeper::ZooKeeperFixture;
@@ -128,9 +128,10 @@ pub fn main(scenarios: &[Scenario], joint: Scenario, languages: &'static [Langua
             scenario.name
         );
     }
+    let scenarios = named_scenarios(scenarios);
     let mut cases = Vec::new();
     for backend in backends {
-        for scenario in scenarios {
+        for scenario in &scenarios {
             for cast in selection.casts(scenario, backend) {
                 let mut names: Vec<_> = cast.iter().map(|language| language.name).collect();
                 names.dedup();

@@ -123,6 +123,14 @@ impl Selection {
     }
 }
 
+/// The scenarios that `FENCELOCK_CONFORMANCE_SCENARIOS` names; by default, all.
+pub(crate) fn named_scenarios(all: &[Scenario]) -> Vec<Scenario> {
+    let known: Vec<_> = all.iter().map(|scenario| scenario.name).collect();
+    let named = names("FENCELOCK_CONFORMANCE_SCENARIOS", &known);
+    let is_named = |scenario: &&Scenario| named.is_empty() || named.contains(&scenario.name);
+    all.iter().filter(is_named).copied().collect()
+}
+
 /// Reads a list of names, separated by commas, from the environment.
 #[expect(clippy::panic, reason = "a misspelt name would drop scenarios in silence")]
 fn names(variable: &str, known: &[&'static str]) -> Vec<&'static str> {

@@ -1,14 +1,13 @@
 #!/usr/bin/env bash
-# Builds the Python package of a released commit into an environment of its own, once, and prints that environment's python.
-#   last-release.sh [COMMIT]    without an argument: the last release, which conformance/released/commit names
+# Builds the Python package of the last release into an environment of its own, once, and prints that environment's python.
+# conformance/released/commit names the release. After scripts/build/workspace.py, only the release's own crates are compiled.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
-wanted="${1:-$(cat conformance/released/commit)}"
-commit="$(git rev-parse --quiet --verify "$wanted^{commit}" 2>/dev/null)" ||
-    fail "this checkout lacks the released commit $wanted; in a shallow clone, run: git fetch --depth 1 origin $wanted"
+commit="$(cat conformance/released/commit)"
+git cat-file -e "$commit^{commit}" 2>/dev/null ||
+    fail "this clone lacks the last release; run: git fetch --depth 1 origin $commit"
 folder="$CARGO_TARGET_DIR/releases/$commit"
-host="$(rustc --print host-tuple)"
 
 # Copies the release's compiled registry crates from one cargo target folder to another. The release must not be built in
 # our own target folder: cargo identifies workspace crates by relative path and checks them by file time, so it would
@@ -31,29 +30,27 @@ copy_dependencies() (
 
 build() {
     say "building the Python package of the release ${commit:0:8}"
-    scripts/setup/setup.sh rust venv
+    scripts/setup/setup.sh rust
     rm -rf "$folder"
     mkdir -p "$folder/source"
     git archive "$commit" | tar --extract --directory "$folder/source"
-    local crates
+    # fencelock-features gives the dependencies the features that they have in our build, so that the copies match.
+    local crates packages=(--locked --manifest-path "$folder/source/Cargo.toml" -p fencelock-python -p fencelock-features)
     # Cargo prints a path in parentheses after each crate of the workspace.
-    crates="$(cargo tree --quiet --locked --manifest-path "$folder/source/python/Cargo.toml" --edges no-dev --prefix none |
-        grep -v '(/' | cut -d ' ' -f 1 | sort -u)"
+    crates="$(cargo tree --quiet "${packages[@]}" --edges no-dev --prefix none | grep -v '(/' | cut -d ' ' -f 1 | sort -u)"
     # shellcheck disable=SC2086 # One argument for each crate.
-    for profile in debug "$host/debug"; do copy_dependencies "$CARGO_TARGET_DIR/$profile" "$folder/target/$profile" $crates; done
-    # The interpreter, target and profile are those of scripts/build/python.sh, so that the copies match.
-    "$VENV/bin/python" -m venv --without-pip "$folder/venv"
-    local packages
-    packages="$("$folder/venv/bin/python" -c 'import sysconfig; print(sysconfig.get_path("platlib"))')"
-    CARGO_TARGET_DIR="$folder/target" CARGO_BUILD_TARGET="$host" CARGO_INCREMENTAL=0 MATURIN_PEP517_ARGS="--profile dev --locked" \
-        pip_install --verbose --target "$packages" "$folder/source/python" >"$folder/build.log" 2>&1 || {
+    copy_dependencies "$CARGO_TARGET_DIR/debug" "$folder/target/debug" $crates
+    CARGO_TARGET_DIR="$folder/target" CARGO_INCREMENTAL=0 CARGO_TERM_COLOR=never PYO3_NO_PYTHON=1 \
+        cargo build "${packages[@]}" --lib >"$folder/build.log" 2>&1 || {
         cat "$folder/build.log"
         fail "could not build the release $commit"
     }
     grep -qF "($folder/source/core)" "$folder/build.log" || fail "cargo did not compile the release's engine: $folder/build.log"
+    "$(find_python)" -m venv --without-pip "$folder/venv"
+    "$folder/venv/bin/python" "$folder/source/scripts/build/copy_python.py" "$folder/target/debug/lib_native.so"
     rm -rf "$folder/source" "$folder/target"
     # The checksum shows that the build is complete, and that nothing has replaced the native module since.
-    sha256sum "$packages"/fencelock/*.so >"$folder/module.sha256"
+    sha256sum "$folder"/venv/lib/python*/site-packages/fencelock/*.so >"$folder/module.sha256"
 }
 
 mkdir -p "$CARGO_TARGET_DIR/releases"

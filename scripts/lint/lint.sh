@@ -8,7 +8,7 @@ set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
 # `generated` comes after the formatters, whose changes make generated files stale.
-all_parts=(docs reference shell workflows c python node go jvm ruby api rust generated)
+all_parts=(docs reference shell workflows c python node go jvm ruby rust generated)
 bin="$VENV/bin"
 export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-dev}"
 passed=0 failed=0
@@ -26,13 +26,13 @@ check() { ! attempt "$@" || passed=$((passed + 1)); }
 inside() (cd "$1" && "${@:2}")
 
 # Runs a command with the files that match git's pathspecs, committed or not: with_files COMMAND… -- PATHSPEC…
-# The released snapshots are excluded, as they must not change.
+# What earlier releases have stored is excluded, as it must not change.
 with_files() {
     local command=() files=() file
     while [[ "$1" != -- ]]; do command+=("$1") && shift; done
     while IFS= read -r file; do
         [[ ! -f "$file" ]] || files+=("$file")
-    done < <(git ls-files --cached --others --exclude-standard "$@" ':!conformance/released')
+    done < <(git ls-files --cached --others --exclude-standard "$@" ':!conformance/released/stores')
     [[ ${#files[@]} != 0 ]] || fail "no file matches ${*:2}"
     "${command[@]}" "${files[@]}"
 }
@@ -58,6 +58,7 @@ header=include/fencelock.h
 go_header=bindings/go/internal/native/fencelock.h
 clang_format() { with_files clang-format "$@" -- '*.c' '*.h' '*.hpp' '*.cpp' ":!$header" ":!$go_header"; }
 format_c() { check clang_format --dry-run -Werror; }
+lint_c() { check "$(find_python)" scripts/lint/api/c.py; }
 fix_c() { check clang_format -i; }
 
 # python/ has settings of its own. Some files in docs/examples/postgres are only whole with their page's example.
@@ -140,11 +141,6 @@ run_rubocop() { with_files rubocop --force-exclusion --format quiet "$@" -- '*.r
 format_ruby() { check run_rubocop; }
 lint_ruby() { check scripts/lint/ruby-types.sh; }
 fix_ruby() { check run_rubocop --autocorrect; }
-
-lint_api() {
-    attempt scripts/build/node.sh lib || return 0
-    check scripts/lint/api.sh
-}
 
 # These crates are workspaces of their own.
 manifests=(Cargo.toml bench/adapters/rslock/Cargo.toml bindings/uniffi/generate/Cargo.toml)

@@ -89,6 +89,7 @@ set_up_format_go() { set_up_go; }
 set_up_format_jvm() { install default-jdk-headless maven ktlint; }
 set_up_format_ruby() { install ruby rubocop; }
 set_up_format_generated() { set_up_rust; }
+set_up_lint_c() { scripts/setup/require.sh python; }
 set_up_lint_docs() { set_up_python; }
 set_up_lint_reference() { set_up_python; }
 set_up_lint_shell() { install shellcheck; }
@@ -102,13 +103,6 @@ set_up_lint_jvm() { install default-jdk-headless maven checkstyle; }
 set_up_lint_ruby() {
     set_up_rust
     set_up_ruby
-}
-
-set_up_lint_api() {
-    set_up_rust
-    set_up_python
-    set_up_go
-    set_up_node
 }
 
 set_up_format_rust() {

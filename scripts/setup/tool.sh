@@ -15,7 +15,6 @@ tool() { recipes[$1]="$(printf '%q ' "${@:2}")"; }
 debian_package() { probes[$1]="$(printf '%q ' "${@:2}")"; }
 
 from_conda() { conda_forge "$into" "$@"; }
-from_crates() { cargo install --quiet --locked --root "$into" "$@"; }
 from_go() { GOBIN="$into/bin" "$GO" install "$@"; }
 from_npm() { npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$into" "$@"; }
 from_pypi() { python3 -m venv "$into" && "$into/bin/pip" install --quiet --disable-pip-version-check --no-compile "$@"; }

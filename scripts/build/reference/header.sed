@@ -8,5 +8,3 @@
 }
 # Doxygen links a name only outside of backquotes.
 s/`((fencelock|FENCELOCK)_[A-Za-z0-9_]+)`/::\1/g
-# The macros after the include guard only let programs call functions by their former signatures.
-/^\/\/ Former signatures/,/^#endif/d

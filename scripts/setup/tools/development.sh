@@ -1,11 +1,9 @@
-# Tools that build, compare and audit the packages. Sourced by tool.sh.
+# Tools that build and audit the packages. Sourced by tool.sh.
 # shellcheck shell=bash
 
 tool actionlint from_conda --no-deps actionlint=1.7.12
-tool apidiff from_go golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
 tool cargo-audit from_conda cargo-audit=0.22.1
 tool cargo-deny from_conda cargo-deny=0.19.0
-tool cargo-semver-checks from_crates cargo-semver-checks@0.51.0 --debug
 # The format of coverage data changes with LLVM, so the version has to be that of rustc.
 tool llvm-tools from_conda "llvm-tools=$(rustc -vV 2>/dev/null | sed -nE 's/^LLVM version: ([0-9]+).*/\1/p')"
 tool pip-audit from_pypi pip-audit==2.10.1

@@ -44,6 +44,7 @@ BUILDS = [
     Step("build-searches", f"{_WORKSPACE} searches", Pool.CARGO, ["setup-rust"]),
     Step("build-examples", "cargo build --locked -p fencelock-docs", Pool.CARGO, ["setup-rust"]),
     Step("build-loom", f"{_WORKSPACE} loom", Pool.CARGO, ["setup-rust"]),
+    Step("build-last-release", "scripts/build/last-release.sh", Pool.CARGO, ["build-rust"]),
     _package("python", "setup-pytest build-rust"),
     Step(
         "build-python-3.14",
@@ -74,7 +75,7 @@ FORMAT = [
         script(f"format-{part}", f"scripts/lint/lint.sh --only format {part}", pool=Pool.BUILD)
         for part in ("generated", "jvm", "rust", "python", "node", "c", "go", "ruby")
     ),
-    *(_lint(part) for part in ("shell", "workflows", "jvm")),
+    *(_lint(part) for part in ("shell", "workflows", "c", "jvm")),
     *(_lint(part, "setup-python") for part in ("python", "docs")),
 ]
 """The checks that need no build of the core, so that they fail within minutes."""
@@ -157,7 +158,6 @@ _LINT = [
     _lint("node", "build-node"),
     _lint("go", "build-go"),
     _lint("ruby", "build-ruby"),
-    _lint("api", "setup-python build-node build-go"),
 ]
 
 # These tests cover what later versions of Redis do differently from Debian's.
@@ -213,7 +213,6 @@ _LANGUAGES = [
     jvm("jvm", "fencelock"),
     jvm("jvm-shedlock", "shedlock"),
     spring("jvm-spring", "boot4"),
-    script("jvm-api", "scripts/lint/api.sh jvm", "setup-pytest build-jvm"),
     ruby("fencelock", name="ruby"),
     *(ruby(file) for file in ("sidekiq", "railtie", "active_job", "advisory_locks")),
     *(ruby(file) for file in ("measurements", "handover", "job_lock", "leases")),
@@ -222,7 +221,6 @@ _LANGUAGES = [
     # The gem has other code for redis-rb 4, which Debian has.
     ruby("redis_clients", name="ruby-redis-4", tests="--exclude '/cluster|sentinels/'"),
     ruby("fenced", name="ruby-fenced-redis-4", tests="--exclude '/cluster|large/'"),
-    script("ruby-api", "scripts/lint/api.sh ruby", "build-ruby"),
 ]
 
 _ALL = "build-rust-all"
@@ -232,8 +230,17 @@ LOOM = rust("interleavings", "conformance/interleavings/*", "", "build-loom", Po
 DOCS = pytest("docs", "conformance/docs", ".", f"{SERVERS} {PACKAGES} setup-python setup-c", 3)
 # These modules of the simulator's tests compare its servers with real ones.
 _NO_SERVER = "--skip redis:: --skip postgres:: --skip kubernetes:: --skip zookeeper::"
+# It runs alone, like the other scenarios on Kubernetes.
+UPGRADE = Step(
+    "upgrade",
+    "scripts/test/upgrade.sh",
+    Pool.ALONE,
+    ["build-last-release", "setup-redis", "setup-postgres", "setup-zookeeper", "setup-kubernetes"],
+    CARGO,
+)
 _OTHERS = [
     DOCS,
+    UPGRADE,
     MODEL,
     REFERENCE,
     LOOM,

@@ -163,7 +163,13 @@ LONG = [
         ["setup-rust"],
         CARGO,
     ),
-    Step("upgrade", "scripts/test/upgrade.sh", Pool.ALONE, _EVERYTHING.split(), CARGO),
+    Step(
+        "upgrade-all",
+        "scripts/test/upgrade.sh --all",
+        Pool.ALONE,
+        [*ci.UPGRADE.needs, *_EVERYTHING.split()],
+        CARGO,
+    ),
     *_TORTURE,
     *(script(name, command, "setup-rust", Pool.ALONE) for name, command in _CHECKS.items()),
 ]
@@ -243,7 +249,6 @@ RELEASE = [
         "wine-packages", "env -u DIST FENCELOCK_PROFILE=dev scripts/release/test-windows-dist.sh"
     ),
     _release("audits", "scripts/release/supply-chain.sh"),
-    _release("rust-api", "scripts/lint/api.sh rust"),
     _release("site", "scripts/setup/setup.sh browser; scripts/build/site.sh"),
     _release("lint-rslock", _CLIPPY.format("--manifest-path bench/adapters/rslock/Cargo.toml")),
     _release("lint-go-peers", 'GOTOOLCHAIN=local "$GO" vet -C bench/adapters/go -mod=readonly .'),

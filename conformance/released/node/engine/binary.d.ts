@@ -1,1 +1,0 @@
-export type Module = "native" | "wasm";

@@ -1,3 +1,0 @@
-export interface RedisClient {
-    sendCommand(...given: never[]): unknown;
-}

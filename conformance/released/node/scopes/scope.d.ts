@@ -1,2 +1,0 @@
-import type { Lease } from "../api/lease.js";
-export type Body<T> = (lease: Lease) => T | PromiseLike<T>;
