@@ -12,13 +12,13 @@ import (
 // LockAll acquires 1 to 10,000 different locks, all of them or none, and returns their leases in the order of the
 // names. The options are for every lock. Callers can't deadlock, in whatever order they name the locks.
 //
-// Convert the result to [Leases], to check, watch and release the leases together:
+// The result checks, watches and releases the leases together:
 //
-//	defer fencelock.Leases(held).Close()
+//	defer leases.Close()
 //
 // LockAll fails as [Client.Lock] does. The error names the lock that was unavailable, and no lock is held afterwards.
 // If ctx ends the call before that lock is known, the message lists the first names, and [Error.Lock] is empty.
-func (c *Client) LockAll(ctx context.Context, names []string, options ...LockOption) ([]*Lease, error) {
+func (c *Client) LockAll(ctx context.Context, names []string, options ...LockOption) (Leases, error) {
 	return c.acquireAll(ctx, waitLimit(ctx, options), options, names)
 }
 
@@ -64,9 +64,9 @@ func (c *Client) acquireAll(ctx context.Context, limit time.Duration, options []
 	return leases, nil
 }
 
-// Leases is several leases as one, with the calls of a [Lease]. Convert the result of [Client.LockAll] to it, or any other
-// slice of leases, also of several clients. Each lease keeps its own fencing token and context, and can be unlocked or lost
-// alone.
+// Leases is several leases as one, with the calls of a [Lease]. [Client.LockAll] returns it, and any other slice of leases
+// converts to it, also one of several clients. Each lease keeps its own fencing token and context, and can be unlocked or
+// lost alone.
 //
 // The set is held while no lease was lost, and at least one is not unlocked. So an empty set is not held. Its methods are
 // safe for concurrent use while the slice is not changed.

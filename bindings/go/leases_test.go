@@ -14,9 +14,6 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/testredis"
 )
 
-// Programs assign LockAll to variables and interfaces of this type.
-var _ func(*Client, context.Context, []string, ...LockOption) ([]*Lease, error) = (*Client).LockAll
-
 func mustLockAll(t *testing.T, client *Client, names ...string) Leases {
 	t.Helper()
 	leases, err := client.LockAll(context.Background(), names, TTL(time.Hour))
@@ -123,6 +120,19 @@ func TestTheContextOfASetEndsWithItsLastLease(t *testing.T) {
 	}
 	if !isClosed(done) {
 		t.Fatal("the context has outlived the leases")
+	}
+}
+
+func TestLockAllReturnsASet(t *testing.T) {
+	client := connect(t)
+	leases, err := client.LockAll(t.Context(), []string{"a", "b"}, TTL(time.Hour))
+	expect(t, err, nil)
+	if !leases.Held() {
+		t.Fatal("a new set is not held")
+	}
+	expect(t, leases.Close(), nil)
+	if slices.ContainsFunc(leases, (*Lease).Held) {
+		t.Fatal("a lease is held after its set was closed")
 	}
 }
 

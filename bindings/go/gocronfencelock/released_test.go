@@ -12,7 +12,7 @@ import (
 	"github.com/go-co-op/gocron/v2"
 )
 
-// releasedLocker is a frozen copy of the locks that the lockers of ef130c7e and d5c6ccda take, with a skew of one hour.
+// releasedLocker is a frozen copy of the locks that the last release's locker takes, with a skew of one hour.
 // Don't adapt it to today's locker.
 type releasedLocker struct{ client *fencelock.Client }
 

@@ -24,8 +24,8 @@ func Fenced(rdb redis.UniversalClient, lease *fencelock.Lease) *FencedClient {
 	return &FencedClient{rdb: rdb, fenced: lease.Fenced()}
 }
 
-// FencedAll is [Fenced] for several locks: the commands run only while all of them hold. It takes the result of LockAll
-// as it is. [fencelock.Leases.Fenced] has the limits.
+// FencedAll is [Fenced] for several locks: the commands run only while all of them hold.
+// [fencelock.Leases.Fenced] has the limits.
 func FencedAll(rdb redis.UniversalClient, leases fencelock.Leases) *FencedClient {
 	return &FencedClient{rdb: rdb, fenced: leases.Fenced()}
 }

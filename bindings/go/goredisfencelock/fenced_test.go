@@ -98,7 +98,7 @@ func TestASetWritesOnlyWhileAllOfItsLocksHold(t *testing.T) {
 		rdb.Get(ctx, "count").Val() != "1" {
 		t.Fatalf("[broken promise] a late write gave %v", err)
 	}
-	testredis.Eventually(t, "the set is lost", func() bool { return !fencelock.Leases(leases).Held() })
+	testredis.Eventually(t, "the set is lost", func() bool { return !leases.Held() })
 }
 
 func TestAMarkRefusesSmallerTokens(t *testing.T) {

@@ -28,7 +28,7 @@ func (r request) setSection() error {
 	if err != nil {
 		return err
 	}
-	return fencelock.Leases(held).Close()
+	return held.Close()
 }
 
 func (r request) setScope() error {
