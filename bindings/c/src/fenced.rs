@@ -51,7 +51,7 @@ impl Authority<'_> {
 }
 
 /// Builds the call for a lease and those that it carries. Where one script can't check them all, it
-/// checks only the first lock, as programs that pass a first lease rely on getting a call.
+/// checks only the first lock, and warns once.
 fn call_under(
     lease: &Lease,
     mark: Option<&[u8]>,

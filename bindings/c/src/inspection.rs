@@ -30,15 +30,15 @@ impl Kind for Inspection {
 }
 
 /// The arguments that every getter of a holder has: the inspection, the index, and `error`.
-pub(crate) struct HolderQuery {
-    pub(crate) inspection: *const fencelock_inspection,
-    pub(crate) index: usize,
-    pub(crate) error: *mut *mut fencelock_error,
+struct HolderQuery {
+    inspection: *const fencelock_inspection,
+    index: usize,
+    error: *mut *mut fencelock_error,
 }
 
 impl HolderQuery {
     /// Runs an export that reads one field of a holder into `out`. `name` is for error messages.
-    pub(crate) fn read_field<T>(
+    fn read_field<T>(
         self,
         export: &str,
         (out, name): (*mut T, &str),
@@ -52,7 +52,7 @@ impl HolderQuery {
     }
 
     /// Runs an export that reads one string of a holder. The inspection keeps owning the string.
-    pub(crate) fn read_text(
+    fn read_text(
         self,
         export: &str,
         (out, length, name): (*mut *const c_char, *mut usize, &str),
@@ -83,34 +83,6 @@ fn holder(seen: &HandleRef<Inspection>, index: usize) -> Result<&Holder, Failure
 
 fn ms(time: std::time::Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
-
-pub(crate) fn fence_of(holder: &Holder) -> u64 {
-    holder.fence.unwrap_or(0)
-}
-
-pub(crate) fn foreign_of(holder: &Holder) -> i32 {
-    i32::from(holder.foreign)
-}
-
-pub(crate) fn ttl_of(holder: &Holder) -> u64 {
-    holder.ttl.map_or(0, ms)
-}
-
-pub(crate) fn remaining_of(holder: &Holder) -> u64 {
-    holder.remaining.map_or(FENCELOCK_FOREVER, ms)
-}
-
-pub(crate) fn slot_of(holder: &Holder) -> u32 {
-    holder.slot.into()
-}
-
-pub(crate) fn label_of(holder: &Holder) -> &str {
-    &holder.label
-}
-
-pub(crate) fn id_of(holder: &Holder) -> &str {
-    &holder.id
 }
 
 /// Gets the holders of a lock and the number of its waiters, without joining the queue. Blocks for
@@ -203,6 +175,23 @@ pub unsafe extern "C" fn fencelock_inspection_holders(
     })
 }
 
+/// Whether the lock was held: 1 or 0. `fencelock_inspection_holders` counts the holders. Any
+/// thread.
+///
+/// Errors: `FENCELOCK_INVALID_ARGUMENT`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_inspection_held(
+    inspection: *const fencelock_inspection,
+    held: *mut i32,
+    error: *mut *mut fencelock_error,
+) -> i32 {
+    run_export("fencelock_inspection_held", error, || {
+        let held = Out::new(held, "held")?;
+        held.set(i32::from(!handle::find::<Inspection>(inspection)?.holders.is_empty()));
+        Ok(())
+    })
+}
+
 /// The number of waiters in the queue. Dead waiters count until they are noticed. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`.
@@ -233,7 +222,7 @@ pub unsafe extern "C" fn fencelock_inspection_holder_fence(
     HolderQuery { inspection, index, error }.read_field(
         "fencelock_inspection_holder_fence",
         (fence, "fence"),
-        fence_of,
+        |holder| holder.fence.unwrap_or(0),
     )
 }
 
@@ -250,7 +239,7 @@ pub unsafe extern "C" fn fencelock_inspection_holder_foreign(
     HolderQuery { inspection, index, error }.read_field(
         "fencelock_inspection_holder_foreign",
         (foreign, "foreign"),
-        foreign_of,
+        |holder| i32::from(holder.foreign),
     )
 }
 
@@ -268,7 +257,7 @@ pub unsafe extern "C" fn fencelock_inspection_holder_ttl_ms(
     HolderQuery { inspection, index, error }.read_field(
         "fencelock_inspection_holder_ttl_ms",
         (ttl_ms, "ttl_ms"),
-        ttl_of,
+        |holder| holder.ttl.map_or(0, ms),
     )
 }
 
@@ -286,7 +275,7 @@ pub unsafe extern "C" fn fencelock_inspection_holder_remaining_ms(
     HolderQuery { inspection, index, error }.read_field(
         "fencelock_inspection_holder_remaining_ms",
         (remaining_ms, "remaining_ms"),
-        remaining_of,
+        |holder| holder.remaining.map_or(FENCELOCK_FOREVER, ms),
     )
 }
 
@@ -303,7 +292,7 @@ pub unsafe extern "C" fn fencelock_inspection_holder_slot(
     HolderQuery { inspection, index, error }.read_field(
         "fencelock_inspection_holder_slot",
         (slot, "slot"),
-        slot_of,
+        |holder| holder.slot.into(),
     )
 }
 
@@ -323,7 +312,7 @@ pub unsafe extern "C" fn fencelock_inspection_holder_label(
     HolderQuery { inspection, index, error }.read_text(
         "fencelock_inspection_holder_label",
         text,
-        label_of,
+        |holder| &holder.label,
     )
 }
 
@@ -343,7 +332,7 @@ pub unsafe extern "C" fn fencelock_inspection_holder_id(
     HolderQuery { inspection, index, error }.read_text(
         "fencelock_inspection_holder_id",
         text,
-        id_of,
+        |holder| &holder.id,
     )
 }
 

@@ -23,7 +23,6 @@ pub mod events;
 pub mod fenced;
 pub mod fenced_file;
 pub mod fields;
-pub mod former;
 mod handle;
 pub mod inspection;
 pub mod leader_watch;

@@ -192,15 +192,8 @@ CALL(listing_free, handle)
 CALL(inspection_name, handle, &out.text, &out2.length, where)
 CALL(inspection_holders, handle, &out.length, where)
 CALL(inspection_waiters, handle, &out.wide, where)
-CALL(inspection_fence, handle, 0, &out.wide, where)
-CALL(inspection_foreign, handle, 0, &out.number, where)
-CALL(inspection_slot, handle, 0, &out.count, where)
-CALL(inspection_ttl_ms, handle, 0, &out.wide, where)
-CALL(inspection_remaining_ms, handle, 0, &out.wide, where)
-CALL(inspection_label, handle, 0, &out.text, &out2.length, where)
 CALL(inspection_holder_id, handle, 0, &out.text, &out2.length, where)
 CALL(inspection_held, handle, &out.number, where)
-CALL(inspection_holder, handle, &out.text, &out2.length, where)
 CALL(inspection_holder_fence, handle, 0, &out.wide, where)
 CALL(inspection_holder_foreign, handle, 0, &out.number, where)
 CALL(inspection_holder_slot, handle, 0, &out.count, where)
@@ -360,15 +353,8 @@ static const struct export EXPORTS[] = {
     EXPORT(inspection_name, INSPECTION, 0),
     EXPORT(inspection_holders, INSPECTION, 0),
     EXPORT(inspection_waiters, INSPECTION, 0),
-    EXPORT(inspection_fence, INSPECTION, 0),
-    EXPORT(inspection_foreign, INSPECTION, 0),
-    EXPORT(inspection_slot, INSPECTION, 0),
-    EXPORT(inspection_ttl_ms, INSPECTION, 0),
-    EXPORT(inspection_remaining_ms, INSPECTION, 0),
-    EXPORT(inspection_label, INSPECTION, 0),
     EXPORT(inspection_holder_id, INSPECTION, 0),
     EXPORT(inspection_held, INSPECTION, 0),
-    EXPORT(inspection_holder, INSPECTION, 0),
     EXPORT(inspection_holder_fence, INSPECTION, 0),
     EXPORT(inspection_holder_foreign, INSPECTION, 0),
     EXPORT(inspection_holder_slot, INSPECTION, 0),
@@ -598,7 +584,7 @@ static void null_out_parameters_are_rejected(void) {
   EXPECT(wrong, fencelock_event_userdata(handles[EVENT], NULL, &error));
   EXPECT(wrong, fencelock_event_outcome(handles[EVENT], NULL, &error));
   EXPECT(wrong, fencelock_inspection_holders(handles[INSPECTION], NULL, &error));
-  EXPECT(wrong, fencelock_inspection_label(handles[INSPECTION], 0, NULL, &length, &error));
+  EXPECT(wrong, fencelock_inspection_holder_label(handles[INSPECTION], 0, NULL, &length, &error));
   EXPECT(wrong, fencelock_client_options_set_tls_ca_file(handles[CLIENT_OPTIONS], NULL, &error));
   EXPECT(wrong,
          fencelock_client_options_set_tls_min_version(handles[CLIENT_OPTIONS], "1.1", &error));

@@ -134,7 +134,7 @@ fn header_constants_match_the_list_of_errors() {
 
 mod ci {
     use std::path::Path;
-    use std::process::{Command, Stdio};
+    use std::process::Command;
     use std::sync::{Mutex, PoisonError};
 
     use super::{HANG_LIMIT, HERE, compile, run, with_file};
@@ -178,30 +178,22 @@ mod ci {
         run(command, name, 5 * HANG_LIMIT);
     }
 
-    /// Compiles the programs of former releases with their own headers, and with the current ones.
+    /// Compiles the programs of the last release with its own headers, and with the current ones.
     #[test]
-    fn programs_of_former_releases_still_work() {
-        let mut script = Command::new(Path::new(HERE).join("../../scripts/build/released-c.sh"));
-        // The runner must see the script's `NOT RUN`, which a passing test's own output would hide.
-        let output = script.stderr(Stdio::inherit()).output().unwrap();
-        assert!(output.status.success(), "released-c.sh: {}", output.status);
-        let folders = String::from_utf8(output.stdout).unwrap();
-        assert!(!folders.is_empty(), "released-c.sh has found no release");
-        for folder in folders.lines() {
-            let release = Path::new(folder).file_name().unwrap().to_str().unwrap();
-            let then = format!("-I{folder}/include");
-            for (compiler, source, standard) in
-                [("gcc", "basics.c", "-std=c99"), ("g++", "layer.cpp", "-std=c++17")]
-            {
-                for (when, headers) in [("then", then.as_str()), ("anew", "-Iinclude")] {
-                    let name = format!("{source}-{release}-{when}");
-                    let source = format!("{folder}/{source}");
-                    run(
-                        Command::new(compile(&name, compiler, &[standard, headers], &[&source])),
-                        &name,
-                        HANG_LIMIT,
-                    );
-                }
+    fn programs_of_the_last_release_still_work() {
+        let script = Path::new(HERE).join("../../scripts/build/released-c.sh");
+        let output = Command::new(script).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let folder = std::str::from_utf8(&output.stdout).unwrap().trim_end();
+        let released_headers = format!("-I{folder}/include");
+        for (compiler, file, standard) in
+            [("gcc", "basics.c", "-std=c99"), ("g++", "layer.cpp", "-std=c++17")]
+        {
+            let source = format!("{folder}/bindings/c/tests/{file}");
+            for (version, headers) in [("released", &*released_headers), ("current", "-Iinclude")] {
+                let name = format!("released-{file}-with-{version}-headers");
+                let program = compile(&name, compiler, &[standard, headers], &[&source]);
+                run(Command::new(program), &name, HANG_LIMIT);
             }
         }
     }

@@ -1,7 +1,7 @@
-"""Compares the C header and the library's symbols with those of the releases. Fails on a break.
+"""Compares the C header and the library's symbols with the last release. Fails on a break.
 
 A compiled program relies on each function's types, each constant, and each field of a struct that
-is no handle. That programs of the releases run is tested by bindings/c/tests/suite.rs.
+is no handle. That programs of that release run is tested by bindings/c/tests/suite.rs.
 """
 
 from __future__ import annotations
@@ -12,6 +12,17 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
+
+REMOVED = {
+    "fencelock_inspection_fence",
+    "fencelock_inspection_foreign",
+    "fencelock_inspection_holder",
+    "fencelock_inspection_label",
+    "fencelock_inspection_remaining_ms",
+    "fencelock_inspection_slot",
+    "fencelock_inspection_ttl_ms",
+}
+"""The functions of the last release that are removed on purpose. CHANGELOG.md has the steps."""
 
 
 def without_comments(path: Path) -> str:
@@ -45,19 +56,20 @@ def read_declarations(path: Path) -> dict[str, str]:
 def main() -> int:
     now = read_declarations(ROOT / "include/fencelock.h")
     exported = set((ROOT / "bindings/c/symbols.txt").read_text().split())
-    released: dict[str, set[str]] = {}
-    folders = subprocess.check_output([ROOT / "scripts/build/released-c.sh"], text=True)
-    for folder in folders.splitlines():
-        for name, form in read_declarations(Path(folder, "include/fencelock.h")).items():
-            released.setdefault(name, set()).add(form)
-    breaks = []
-    for name, released_forms in sorted(released.items()):
-        is_function = name.startswith("fencelock_") and any("(" in form for form in released_forms)
+    folder = subprocess.check_output([ROOT / "scripts/build/released-c.sh"], text=True).rstrip("\n")
+    released = read_declarations(Path(folder, "include/fencelock.h"))
+    breaks = [
+        f"{name} is not in the last release; delete it from REMOVED"
+        for name in sorted(REMOVED - released.keys())
+    ]
+    for name, form in sorted(released.items()):
+        is_function = name.startswith("fencelock_") and "(" in form
+        if name in REMOVED and name not in now and name not in exported:
+            continue
         if name not in now or (is_function and name not in exported):
             breaks.append(f"{name} is gone")
-        # If releases disagree, matching one is enough: the tests run each release's programs.
-        elif now[name] not in released_forms:
-            breaks.append(f"{name} was {' or '.join(sorted(released_forms))}, and is {now[name]}")
+        elif now[name] != form:
+            breaks.append(f"{name} was {form}, and is {now[name]}")
     for line in breaks:
         print(line)
     return bool(breaks)

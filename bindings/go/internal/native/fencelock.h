@@ -1261,92 +1261,6 @@ int32_t fencelock_fenced_file_path(const fencelock_fenced_file *file,
 int32_t fencelock_fenced_file_free(fencelock_fenced_file *file);
 
 /**
- * Whether the lock was held: 1 or 0. `fencelock_inspection_holders` counts the holders. Any
- * thread.
- *
- * Errors: `FENCELOCK_INVALID_ARGUMENT`.
- */
-int32_t fencelock_inspection_held(const fencelock_inspection *inspection,
-                                  int32_t *held,
-                                  fencelock_error **error);
-
-/**
- * The former name of `fencelock_inspection_holder_id`, for the first holder. Any thread.
- *
- * Errors: `FENCELOCK_INVALID_ARGUMENT`, also if the lock was free.
- */
-int32_t fencelock_inspection_holder(const fencelock_inspection *inspection,
-                                    const char **id,
-                                    size_t *id_len,
-                                    fencelock_error **error);
-
-/**
- * The former name of `fencelock_inspection_holder_slot`. Any thread.
- *
- * Errors: `FENCELOCK_INVALID_ARGUMENT`, also if no holder has this index.
- */
-int32_t fencelock_inspection_slot(const fencelock_inspection *inspection,
-                                  size_t index,
-                                  uint32_t *slot,
-                                  fencelock_error **error);
-
-/**
- * The former name of `fencelock_inspection_holder_fence`. Without `index` it reads the first
- * holder. Any thread.
- *
- * Errors: `FENCELOCK_INVALID_ARGUMENT`, also if no holder has this index.
- */
-int32_t fencelock_inspection_fence(const fencelock_inspection *inspection,
-                                   size_t index,
-                                   uint64_t *fence,
-                                   fencelock_error **error);
-
-/**
- * The former name of `fencelock_inspection_holder_foreign`. Without `index` it reads the first
- * holder. Any thread.
- *
- * Errors: `FENCELOCK_INVALID_ARGUMENT`, also if no holder has this index.
- */
-int32_t fencelock_inspection_foreign(const fencelock_inspection *inspection,
-                                     size_t index,
-                                     int32_t *foreign,
-                                     fencelock_error **error);
-
-/**
- * The former name of `fencelock_inspection_holder_ttl_ms`. Without `index` it reads the first
- * holder. Any thread.
- *
- * Errors: `FENCELOCK_INVALID_ARGUMENT`, also if no holder has this index.
- */
-int32_t fencelock_inspection_ttl_ms(const fencelock_inspection *inspection,
-                                    size_t index,
-                                    uint64_t *ttl_ms,
-                                    fencelock_error **error);
-
-/**
- * The former name of `fencelock_inspection_holder_remaining_ms`. Without `index` it reads the
- * first holder. Any thread.
- *
- * Errors: `FENCELOCK_INVALID_ARGUMENT`, also if no holder has this index.
- */
-int32_t fencelock_inspection_remaining_ms(const fencelock_inspection *inspection,
-                                          size_t index,
-                                          uint64_t *remaining_ms,
-                                          fencelock_error **error);
-
-/**
- * The former name of `fencelock_inspection_holder_label`. Without `index` it reads the first
- * holder. Any thread.
- *
- * Errors: `FENCELOCK_INVALID_ARGUMENT`, also if no holder has this index.
- */
-int32_t fencelock_inspection_label(const fencelock_inspection *inspection,
-                                   size_t index,
-                                   const char **label,
-                                   size_t *label_len,
-                                   fencelock_error **error);
-
-/**
  * Gets the holders of a lock and the number of its waiters, without joining the queue. Blocks for
  * the response timeout at most (5 s by default). `name` is as with `fencelock_acquire`. On
  * success, free `*inspection` with `fencelock_inspection_free`. Any thread.
@@ -1399,6 +1313,16 @@ int32_t fencelock_inspection_name(const fencelock_inspection *inspection,
 int32_t fencelock_inspection_holders(const fencelock_inspection *inspection,
                                      size_t *count,
                                      fencelock_error **error);
+
+/**
+ * Whether the lock was held: 1 or 0. `fencelock_inspection_holders` counts the holders. Any
+ * thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_inspection_held(const fencelock_inspection *inspection,
+                                  int32_t *held,
+                                  fencelock_error **error);
 
 /**
  * The number of waiters in the queue. Dead waiters count until they are noticed. Any thread.
@@ -2506,29 +2430,3 @@ uint32_t fencelock_abi_version(void);
 #endif  // __cplusplus
 
 #endif  /* FENCELOCK_H */
-
-// Former signatures: without an index, these functions return values of the first holder.
-#if !defined(__cplusplus) || __cplusplus >= 201103L
-#define FENCELOCK_WITH_INDEX_(function, ...) function(__VA_ARGS__)
-#define FENCELOCK_OF_FIRST_(function, inspection, ...) function(inspection, 0, __VA_ARGS__)
-// Selects a macro by argument count: fewer arguments shift a later candidate into sixth place.
-#define FENCELOCK_SIXTH_(a, b, c, d, e, sixth, ...) sixth
-#define FENCELOCK_OF_HOLDER_(function, ...) \
-  FENCELOCK_SIXTH_(__VA_ARGS__, FENCELOCK_WITH_INDEX_, FENCELOCK_WITH_INDEX_, \
-                   FENCELOCK_OF_FIRST_, FENCELOCK_WITH_INDEX_, FENCELOCK_WITH_INDEX_, 0) \
-  (function, __VA_ARGS__)
-#define FENCELOCK_TEXT_OF_HOLDER_(function, ...) \
-  FENCELOCK_SIXTH_(__VA_ARGS__, FENCELOCK_WITH_INDEX_, FENCELOCK_OF_FIRST_, \
-                   FENCELOCK_WITH_INDEX_, FENCELOCK_WITH_INDEX_, FENCELOCK_WITH_INDEX_, 0) \
-  (function, __VA_ARGS__)
-#define fencelock_inspection_fence(...) \
-  FENCELOCK_OF_HOLDER_(fencelock_inspection_holder_fence, __VA_ARGS__)
-#define fencelock_inspection_foreign(...) \
-  FENCELOCK_OF_HOLDER_(fencelock_inspection_holder_foreign, __VA_ARGS__)
-#define fencelock_inspection_ttl_ms(...) \
-  FENCELOCK_OF_HOLDER_(fencelock_inspection_holder_ttl_ms, __VA_ARGS__)
-#define fencelock_inspection_remaining_ms(...) \
-  FENCELOCK_OF_HOLDER_(fencelock_inspection_holder_remaining_ms, __VA_ARGS__)
-#define fencelock_inspection_label(...) \
-  FENCELOCK_TEXT_OF_HOLDER_(fencelock_inspection_holder_label, __VA_ARGS__)
-#endif
