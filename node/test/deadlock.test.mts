@@ -3,15 +3,7 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { EventEmitter, once } from "node:events";
 import { test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
-import {
-    AcquireTimeoutError,
-    connect,
-    DistributedLock,
-    FencelockError,
-    type Lock,
-    LockLostError,
-    WouldDeadlockError,
-} from "fencelock";
+import { AcquireTimeoutError, connect, DistributedLock, type Lock, LockLostError, WouldDeadlockError } from "fencelock";
 import { aborted, block, client, eventually, LONG_TTL, LONG_WAIT, memory, run, serve, server } from "./server.mjs";
 
 serve();
@@ -185,7 +177,7 @@ test("a deadlock error is also an AcquireTimeoutError if the wait had a timeout"
     });
 });
 
-test("a body that throws while its lease is lost gives an error of both classes", async () => {
+test("a body that throws while its lease is lost gives a LockLostError, with its own error only as the cause", async () => {
     class OrderError extends Error {
         status = 404;
     }
@@ -195,9 +187,9 @@ test("a body that throws while its lease is lost gives an error of both classes"
         throw new OrderError("no such order");
     });
     const error = await late.catch((thrown) => thrown);
-    assert.ok(error instanceof OrderError && error instanceof LockLostError && error instanceof FencelockError);
-    assert.deepEqual([error.status, error.reason, error.name], [404, "expired", "LockLostError"]);
-    assert.ok(error.cause instanceof OrderError);
+    assert.ok(!(error instanceof OrderError) && !("status" in error));
+    assert.ok(error instanceof LockLostError && error.cause instanceof OrderError);
+    assert.deepEqual([error.lock, error.reason], ["o", "expired"]);
 });
 
 test("inspect returns the first holder and the list of holders", async () => {

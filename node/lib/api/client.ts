@@ -273,11 +273,10 @@ export class Client implements AsyncDisposable {
      * Combines locks that are acquired together: all of them, or none. Callers can't deadlock, in whatever order they list the
      * locks. Nothing is sent to the server until they are acquired.
      *
-     * @param locks 1 to 10,000 different locks, also of other clients.
+     * @param locks 1 to 10,000 different locks, also of other clients. A name stands for this client's lock with the default options.
+     *   `new Set(names)` removes duplicates.
      * @throws {InvalidArgumentError} A lock is named twice, or there are no locks, or too many.
      */
-    lockAll(locks: Iterable<Lock>): Locks;
-    /** Combines locks and names. A name stands for this client's lock with the default options. `new Set(names)` removes duplicates. */
     lockAll(locks: Iterable<Lock | string>): Locks;
     lockAll(locks: Iterable<Lock | string>, options?: unknown, work?: unknown): Locks {
         refuseWork(work ?? options, "lockAll()");

@@ -54,8 +54,8 @@ export interface DistributedLockOptions {
      * with a warning. All locks of a process with the same URL share one client.
      */
     url?: string | undefined;
-    /** The client to use instead of a URL. */
-    client?: Client | undefined;
+    /** The client to use instead of a URL: fencelock's, or one of ioredis, iovalkey or node-redis, whose settings are read as by `connect`. */
+    client?: Client | RedisClient | undefined;
     /** How many ms a crashed holder blocks others. Default 4000, which is shorter than the default timeout. */
     ttl?: number | undefined;
     /** The longest wait of `acquire` in ms; 0 makes one attempt. Default 8000. */
@@ -63,9 +63,6 @@ export interface DistributedLockOptions {
     /** A description of the holder that `inspect` and `fencelock show` report, at most 128 bytes. Default: host and process id. */
     label?: string | undefined;
 }
-
-/** The same options with a client of ioredis, iovalkey or node-redis, whose settings are read as by `connect`. */
-type WithRedisClient = Omit<DistributedLockOptions, "client"> & { client?: Client | RedisClient | undefined };
 
 const OPTIONS = {
     timeout: checkMs,
@@ -139,15 +136,13 @@ export class DistributedLock {
     /** Whether a function has ever released a lease that it acquired itself. From then on, unrelated functions can't release. */
     #hasOwnerReleased = false;
 
-    /** Creates a lock on the server of an ioredis, iovalkey or node-redis client. */
-    constructor(name: string, options: WithRedisClient);
     /**
      * Creates the lock. Nothing is sent to the server until the first acquire.
      *
      * @throws {InvalidArgumentError} The name or an option can't be used, or both `url` and `client` are given.
      */
     constructor(name: string, options?: DistributedLockOptions);
-    constructor(name: string, options: WithRedisClient = {}, work?: unknown) {
+    constructor(name: string, options: DistributedLockOptions = {}, work?: unknown) {
         checkName(name);
         refuseWork(work ?? options, "DistributedLock()");
         const lock = `lock ${quoted(name)}`;

@@ -5,7 +5,6 @@
  */
 
 import type { Failure } from "../native.js";
-import { isError } from "./globals.js";
 import { type Holder, toHolder } from "./holder.js";
 
 /** Why a lease was lost. */
@@ -50,7 +49,7 @@ export interface ErrorDetails {
     cause?: unknown;
 }
 
-/** Further classes for which an error passes `instanceof`: those that earlier releases threw in the same case. */
+/** Further classes for which an error passes `instanceof`: see `markAsTimeout`. */
 const extraClasses = new WeakMap<object, readonly unknown[]>();
 
 /** The base of every error of fencelock. */
@@ -226,27 +225,6 @@ export class InternalError extends FencelockError {
 export function markAsTimeout(error: WouldDeadlockError): WouldDeadlockError {
     extraClasses.set(error, [AcquireTimeoutError]);
     setHolder(error, null);
-    return error;
-}
-
-/**
- * Creates the error for a body that threw while its lease was lost. It also has the class and the fields of the body's error, so
- * that the program's handlers for that error still match.
- *
- * @internal
- */
-export function lossWithCause(loss: LockLostError, cause: unknown): LockLostError {
-    const error = new LockLostError(loss.message, { ...loss, cause });
-    if (isError(cause) && !(cause instanceof FencelockError)) {
-        const own = Object.getOwnPropertyDescriptors(LockLostError.prototype);
-        Object.setPrototypeOf(error, Object.create(Object.getPrototypeOf(cause), own));
-        extraClasses.set(error, [LockLostError, FencelockError]);
-        for (const [name, value] of Object.entries(cause)) {
-            if (!Object.hasOwn(error, name)) {
-                Object.defineProperty(error, name, { value, configurable: true, enumerable: true, writable: true });
-            }
-        }
-    }
     return error;
 }
 

@@ -1,6 +1,6 @@
 /**
- * Reports fencelock's own URL parameters in a Redis client that was made from such a URL. They are not followed: earlier releases
- * and other lock libraries ignore them, and would then not be excluded.
+ * Reports fencelock's own URL parameters in a Redis client that was made from such a URL. They are not followed: other lock
+ * libraries ignore them, and would then not be excluded.
  */
 
 import { URL } from "../base/globals.js";

@@ -4,7 +4,7 @@ import { inspect } from "node:util";
 import type { Lease } from "../api/lease.js";
 import type { LeaseSet } from "../api/leases.js";
 import type { Lock } from "../api/lock.js";
-import { LockLostError, lossWithCause } from "../base/error.js";
+import { LockLostError } from "../base/error.js";
 import { setImmediate } from "../base/globals.js";
 import { warn } from "../engine/log.js";
 import { awaitingFunctions } from "./async-stack.js";
@@ -180,7 +180,7 @@ function errorAfterLoss(
         // `loss` was created in the `using`, so its stack shows the caller. The stack of `held.loss` does not.
         return loss;
     }
-    return isLossOf(error, loss.lock ?? held.name) ? error : lossWithCause(loss, error);
+    return isLossOf(error, loss.lock ?? held.name) ? error : new LockLostError(loss.message, { ...loss, cause: error });
 }
 
 function isLossOf(error: unknown, name: string): boolean {
