@@ -170,12 +170,12 @@ test("process.exit() releases a lease although the server has forgotten its scri
 
 test("a module of another version is refused", async () => {
     const program = `${BEGIN}
-        inside("./exports.js").VERSION = 7;
+        inside("./exports.js").VERSION = 8;
         await connect().catch((error) => console.log(error.name, error.message));`;
     const { output, errors } = await run(server.url, program);
     assert.match(
         output,
-        /^UnsupportedError .*speaks version 6 of its interface, and this package 7; install both/,
+        /^UnsupportedError .*speaks version 7 of its interface, and this package 8; install both/,
         errors,
     );
 });
