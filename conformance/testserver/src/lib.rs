@@ -53,6 +53,8 @@ use rustix::process::{Pid, Signal, kill_process};
 
 /// The Unix socket's name in the server's directory.
 const SOCKET: &str = "socket";
+/// The script that a server has once its first recovery pause is over.
+const PAUSE_SCRIPT: &str = include_str!("../../../core/src/protocol/redis/lua/pause.lua");
 /// How many ports a server tries, as another process may take a free port before the server binds
 /// it.
 const PORT_ATTEMPTS: u32 = 5;
@@ -151,13 +153,22 @@ impl TestServer {
                 Ok(child) => {
                     let child = Mutex::new(child);
                     let is_paused = AtomicBool::new(false);
-                    return Self { port, tls_port, dir, args, clock, child, is_paused };
+                    let server = Self { port, tls_port, dir, args, clock, child, is_paused };
+                    server.skip_first_pause();
+                    return server;
                 }
                 Err(reason) => failure = reason,
             }
         }
         let _ = fs::remove_dir_all(&dir);
         panic!("{failure}")
+    }
+
+    /// Makes clients take the server for one whose first recovery pause is over. A start does that,
+    /// but not a restart. `SCRIPT FLUSH` before the first client undoes it.
+    pub fn skip_first_pause(&self) {
+        // A Sentinel has no scripts, and a test may have renamed the command.
+        let _ = redis::cmd("SCRIPT").arg("LOAD").arg(PAUSE_SCRIPT).exec(&mut self.connection());
     }
 
     /// The server's address, `redis://127.0.0.1:PORT/0`.

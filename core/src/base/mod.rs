@@ -21,6 +21,7 @@ pub(crate) mod numbered;
 pub(crate) mod options;
 pub(crate) mod panics;
 pub(crate) mod platform;
+pub(crate) mod recovery_pause;
 pub(crate) mod sync;
 #[cfg(test)]
 pub(crate) mod test_cost;

@@ -74,6 +74,8 @@ pub struct ClientOptions {
     pub(crate) connect_timeout: Duration,
     pub(crate) response_timeout: Duration,
     pub(crate) tls: TlsOptions,
+    pub(crate) recovery_pause: Option<Duration>,
+    pub(crate) danger_accept_unsafe_server: bool,
     pub(crate) is_observer: bool,
     pub(crate) credentials: Option<CredentialSource>,
     /// Where a protocol finds the results of `credentials`. Each session sets a new one.
@@ -87,6 +89,8 @@ impl Default for ClientOptions {
             connect_timeout: Duration::from_secs(5),
             response_timeout: Duration::from_secs(5),
             tls: TlsOptions::default(),
+            recovery_pause: None,
+            danger_accept_unsafe_server: false,
             is_observer: false,
             credentials: None,
             credential_cache: None,
@@ -160,6 +164,23 @@ impl ClientOptions {
     /// grant locks, so use this only for testing. Default false.
     pub fn danger_accept_invalid_certs(mut self, accept: bool) -> Self {
         self.tls.danger_accept_invalid_certs = Some(accept);
+        self
+    }
+
+    /// How long Redis grants no lock after a restart or a fail-over, so that holders can restore
+    /// their leases: 1 s to 1 h, or zero for no pause. No TTL may be longer. The URL's parameter of
+    /// the same name means the same; if both are given, they must agree. Default: about 1 s, which
+    /// limits no TTL.
+    pub fn recovery_pause(mut self, time: Duration) -> Self {
+        self.recovery_pause = Some(time);
+        self
+    }
+
+    /// Takes locks on a Redis that reports that it can't keep them, such as one with the eviction
+    /// policy `allkeys-lru`. Two clients can then hold one lock. The URL's parameter of the same
+    /// name allows that, too. Default false: each acquire fails with `Unsupported`.
+    pub fn danger_accept_unsafe_server(mut self, accept: bool) -> Self {
+        self.danger_accept_unsafe_server = accept;
         self
     }
 
@@ -329,7 +350,7 @@ impl LockOptions {
     pub(crate) fn check_recovery_pause(&self, pause: Option<Duration>) -> Result<()> {
         match pause {
             Some(pause) if self.ttl > pause && self.expiry.is_none() => Err(Error::invalid(
-                format!("the TTL is {:?}, but the URL's recovery_pause is {pause:?}", self.ttl),
+                format!("the TTL is {:?}, but recovery_pause is {pause:?}", self.ttl),
                 "give a TTL of at most the pause, or raise recovery_pause for all clients",
             )),
             _ => Ok(()),

@@ -246,6 +246,7 @@ impl Client {
         }
         if matches!(signal, Signal::Suspect(_)) {
             self.flow.reset_growth();
+            self.protocol.note_restorable(self.machine.restorable_count());
         }
         let protocol = &self.protocol;
         self.machine.handle_signal(signal, &|lock: &str| protocol.status(lock), self.now);

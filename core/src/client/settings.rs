@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::Lock;
 use crate::base::error::{Error, Result};
 use crate::base::options::{ClientOptions, LockOptions, check_name};
+use crate::base::recovery_pause::RecoveryPause;
 use crate::base::url::{self, Url};
 use crate::decisions::done_markers::{check_tick, job_lock_name, mark_of};
 use crate::decisions::lock_order::{check_count, order};
@@ -30,14 +31,15 @@ pub(crate) struct Settings {
 pub(crate) struct LockDefaults {
     pub(crate) ttl: Duration,
     pub(crate) min_replicas: u32,
-    /// The length of the recovery pause, and so the longest TTL.
-    pub(crate) recovery_pause: Option<Duration>,
+    pub(crate) recovery_pause: RecoveryPause,
 }
 
-/// Validates a URL and the options for it. The options get the URL's prefix.
+/// Validates a URL and the options for it. The options get the URL's prefix, and the URL gets
+/// the options that it has parameters for.
 pub(crate) fn parse_url(url: &str, options: &mut ClientOptions) -> Result<(Url, LockDefaults)> {
     options.check()?;
-    let url = url::parse(url)?;
+    let mut url = url::parse(url)?;
+    url.apply(options)?;
     options.prefix = url.prefix_with(options.prefix.take())?;
     let defaults = LockDefaults {
         ttl: url.default_ttl(),
@@ -92,7 +94,7 @@ impl Settings {
                 self.check_name(&periodic_marker_of(name))?;
             }
             options.check_support(self.backend.expiries)?;
-            options.check_recovery_pause(self.defaults.recovery_pause)?;
+            options.check_recovery_pause(self.defaults.recovery_pause.fixed_length())?;
             (self.backend.check_options)(options)
         });
         checked.map_err(|error| error.at(name))

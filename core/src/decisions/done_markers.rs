@@ -60,6 +60,14 @@ pub fn mark_of(name: &str) -> String {
     format!("{name}{MARKER_SUFFIX}")
 }
 
+/// The part of a marker's name that all markers of its job share: the name without its tick.
+pub(crate) fn job_of_marker(marker: &str) -> &str {
+    match marker.rsplit_once('@') {
+        Some((job, _)) if !marker.ends_with(super::periodic::MARKER_SUFFIX) => job,
+        _ => marker,
+    }
+}
+
 /// Rejects a tick that could give the lock the name of another job's lock, or of a marker.
 pub(crate) fn check_tick(tick: &str) -> Result<()> {
     if !tick.is_empty() && !tick.contains('@') && !tick.ends_with(MARKER_SUFFIX) {

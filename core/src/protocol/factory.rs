@@ -239,6 +239,10 @@ impl Protocol for AnyProtocol {
         forward!(self.poll_timeout())
     }
 
+    fn note_restorable(&mut self, count: usize) {
+        forward!(self.note_restorable(count));
+    }
+
     fn status(&self, lock: &str) -> ServerStatus {
         forward!(self.status(lock))
     }

@@ -45,6 +45,10 @@ pub(crate) trait Protocol: std::fmt::Debug + Send {
     /// When the protocol needs [`Input::Timeout`]; [`Moment::NEVER`] if it waits for nothing.
     fn poll_timeout(&self) -> Moment;
 
+    /// Notes how many leases and done markers the client would have to restore on a server that
+    /// has lost them. Call it after each [`Signal::Suspect`].
+    fn note_restorable(&mut self, _count: usize) {}
+
     /// Returns what is known about the server of a lock, without sending a request.
     fn status(&self, _lock: &str) -> ServerStatus {
         ServerStatus::default()

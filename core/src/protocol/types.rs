@@ -43,6 +43,7 @@ pub(crate) const ENGINE: ListenerId = ListenerId(0);
 
 /// One request for a lock, the same through every retry: a backend grants each token only once.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub struct Claim {
     /// The lock's name.
     pub name: Arc<str>,
@@ -71,6 +72,8 @@ pub struct Claim {
     pub is_detached: bool,
     /// Whether the claim writes a job's done marker, which excludes nobody.
     pub is_marker: bool,
+    /// Whether the claim is a drop-in's, whose original also locks on a server that can't keep a lock.
+    pub accepts_unsafe_server: bool,
     /// The [id](super::Holder::id) of a done marker that this one replaces in one step, if the server
     /// still has it.
     pub supersedes: Option<Arc<str>>,
@@ -195,6 +198,7 @@ impl Claim {
             adopts: None,
             is_detached: false,
             is_marker: false,
+            accepts_unsafe_server: false,
             supersedes: None,
             grant: None,
             pace: None,

@@ -72,6 +72,7 @@ mod faults;
 mod fence;
 mod fixed;
 mod holding;
+#[expect(dead_code, reason = "the client uses the rest")]
 #[path = "../../src/protocol/redis/scripts.rs"]
 mod lua;
 mod marks;

@@ -267,10 +267,10 @@ impl Client {
         self.0.default_ttl()
     }
 
-    /// The URL's `recovery_pause`, for `fencelock doctor`.
+    /// The `recovery_pause` that the user has chosen, for `fencelock doctor`.
     #[doc(hidden)]
     pub fn recovery_pause(&self) -> Option<Duration> {
-        self.0.shared.settings.defaults.recovery_pause
+        self.0.shared.settings.defaults.recovery_pause.fixed_length()
     }
 
     /// As [`crate::Client::lock_all`].

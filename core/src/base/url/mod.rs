@@ -27,7 +27,9 @@ use std::time::Duration;
 use crate::base::error::{Error, ErrorKind, Result};
 pub(crate) use crate::base::host::Host;
 use crate::base::log::{TRUST_TARGET, log};
+use crate::base::options::ClientOptions;
 use crate::base::options::DEFAULT_TTL;
+use crate::base::recovery_pause::RecoveryPause;
 use crate::base::tls::{Pem, TlsOptions, TlsVersion};
 
 #[cfg(any(feature = "memory", not(target_family = "wasm")))]
@@ -191,10 +193,30 @@ impl Url {
         }
     }
 
+    /// Adds the client's options for Redis to the URL's parameters of the same names.
+    pub(crate) fn apply(&mut self, options: &ClientOptions) -> Result<()> {
+        match self {
+            Self::Redis(url) => url.apply(options),
+            #[cfg(any(
+                feature = "kubernetes",
+                feature = "memory",
+                feature = "postgres",
+                feature = "zookeeper",
+                not(target_family = "wasm")
+            ))]
+            _ => match options.recovery_pause {
+                None | Some(Duration::ZERO) => Ok(()),
+                Some(_) => Err(Error::invalid(
+                    "recovery_pause is an option for Redis, but the URL names another store",
+                    "leave it out",
+                )),
+            },
+        }
+    }
+
     /// The recovery pause that the client makes by itself.
-    pub(crate) fn recovery_pause(&self) -> Option<Duration> {
-        let Self::Redis(RedisUrl { recovery_pause_ms: Some(ms), .. }) = self else { return None };
-        Some(Duration::from_millis(*ms))
+    pub(crate) fn recovery_pause(&self) -> RecoveryPause {
+        if let Self::Redis(url) = self { url.recovery_pause } else { RecoveryPause::Off }
     }
 
     /// How many replicas must have a lock, unless the lock's options override this.

@@ -8,6 +8,7 @@ const OWN_PARAMETERS: &[&str] = &[
     "addr",
     "announced",
     "danger_accept_invalid_certs",
+    "danger_accept_unsafe_server",
     "db",
     "fence_retention",
     "master",

@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::parameters::{self, Parameter};
 use super::query::has_stray_space;
@@ -12,6 +13,8 @@ use super::{
 };
 use crate::base::error::{Error, Result};
 use crate::base::log::{TRUST_TARGET, log};
+use crate::base::options::ClientOptions;
+use crate::base::recovery_pause::RecoveryPause;
 use crate::base::time_text::parse_time_with_unit;
 use crate::base::tls::TlsOptions;
 
@@ -51,8 +54,9 @@ pub(crate) struct RedisUrl {
     pub(crate) min_replicas: u32,
     /// How long the server keeps the last fence of a free lock, in ms, if the user has chosen that.
     pub(crate) fence_retention_ms: Option<u64>,
-    /// How long no lock is granted after a restart or a fail-over, in ms, if the user has chosen that.
-    pub(crate) recovery_pause_ms: Option<u64>,
+    pub(crate) recovery_pause: RecoveryPause,
+    /// Whether locks are taken on a server that reports that it can't keep them.
+    pub(crate) accepts_unsafe_server: bool,
     /// Whether to speak only RESP2 (`protocol=2`).
     pub(crate) resp2: bool,
     pub(crate) tls: TlsOptions,
@@ -63,6 +67,25 @@ pub(crate) struct RedisUrl {
 }
 
 impl RedisUrl {
+    /// Adds the client's options that mean the same as a parameter of the URL.
+    pub(super) fn apply(&mut self, options: &ClientOptions) -> Result<()> {
+        self.accepts_unsafe_server |= options.danger_accept_unsafe_server;
+        let given = options.recovery_pause.map(RecoveryPause::of_length).transpose()?;
+        self.recovery_pause = match (self.recovery_pause, given) {
+            (RecoveryPause::Short, Some(given)) => given,
+            // An observer takes no lock, so it must not begin a pause, nor wait for one.
+            (RecoveryPause::Short, None) if options.is_observer => RecoveryPause::Off,
+            (own, Some(given)) if own != given => {
+                return Err(Error::invalid(
+                    "the URL and the client's options have different values for recovery_pause",
+                    "give it only once",
+                ));
+            }
+            (own, _) => own,
+        };
+        Ok(())
+    }
+
     /// Fails for a user without a password, which is right only beside a credentials function.
     pub(crate) fn require_password(&self) -> Result<()> {
         require_password(&self.login)
@@ -234,7 +257,8 @@ pub(super) fn parse(url: &str) -> Result<RedisUrl> {
         prefix: None,
         min_replicas: 0,
         fence_retention_ms: None,
-        recovery_pause_ms: None,
+        recovery_pause: RecoveryPause::Short,
+        accepts_unsafe_server: false,
         resp2: false,
         tls: TlsOptions::default(),
         is_unchecked: false,
@@ -385,11 +409,13 @@ fn parse_time_ms(text: &str, min_seconds: u64, max_seconds: u64) -> Option<u64> 
     (min_seconds * 1000..=max_seconds * 1000).contains(&ms).then_some(ms)
 }
 
-fn parse_pause_ms(text: &str) -> Result<u64> {
-    parse_time_ms(text, 1, 3_600).ok_or_else(|| {
+fn parse_pause(text: &str) -> Result<RecoveryPause> {
+    let length = if text == "0" { Some(Duration::ZERO) } else { parse_time_with_unit(text) };
+    length.and_then(|length| RecoveryPause::of_length(length).ok()).ok_or_else(|| {
         Error::invalid(
             "the URL's recovery_pause is not a time from 1 second to 1 hour",
-            "write your longest TTL as a number with the unit ms, s, m or h, such as 10s",
+            "write your longest TTL as a number with the unit ms, s, m or h, such as 10s, or 0 for \
+             no pause",
         )
     })
 }
@@ -489,7 +515,15 @@ fn parse_query(
                 })?;
             }
             "fence_retention" => parsed.fence_retention_ms = Some(parse_retention_ms(&value)?),
-            "recovery_pause" => parsed.recovery_pause_ms = Some(parse_pause_ms(&value)?),
+            "recovery_pause" => parsed.recovery_pause = parse_pause(&value)?,
+            "danger_accept_unsafe_server" => {
+                parsed.accepts_unsafe_server = value.parse().map_err(|_| {
+                    Error::invalid(
+                        "the URL's danger_accept_unsafe_server is not true or false",
+                        "leave it out, or write true",
+                    )
+                })?;
+            }
             "protocol" => match value.as_str() {
                 "2" | "resp2" => parsed.resp2 = true,
                 "3" | "resp3" => parsed.resp2 = false,

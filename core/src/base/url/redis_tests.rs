@@ -271,7 +271,11 @@ fn user_and_password_are_never_shown() {
 fn a_time_has_the_commands_spellings_except_a_bare_number() {
     let pause = |text: &str| parse(&format!("redis://host?recovery_pause={text}"));
     for (text, ms) in [("1001ms", 1001), ("1.5s", 1500), ("4.1m", 246_000), ("0.5h", 1_800_000)] {
-        assert_eq!(pause(text).unwrap().recovery_pause_ms, Some(ms), "{text}");
+        assert_eq!(
+            pause(text).unwrap().recovery_pause,
+            RecoveryPause::Fixed(Duration::from_millis(ms)),
+            "{text}"
+        );
     }
     for text in ["30", "1.5", "999ms", "1e3s", "infs", "1,5s"] {
         assert!(pause(text).unwrap_err().to_string().contains("with the unit"), "{text}");
@@ -300,5 +304,8 @@ fn a_time_may_combine_units() {
     for text in ["5m30m", "30m1h", "1hm", "1h-30m", "1h+30m", "1h%2030m", ""] {
         assert!(retention(text).is_err(), "{text}");
     }
-    assert_eq!(ok("redis://host?recovery_pause=1m30s").recovery_pause_ms, Some(90_000));
+    assert_eq!(
+        ok("redis://host?recovery_pause=1m30s").recovery_pause.fixed_length(),
+        Some(Duration::from_secs(90))
+    );
 }

@@ -53,6 +53,8 @@ pub(crate) enum ReplyTo {
     FenceRefresh { lock: LingerId, lease: LeaseId, sent: Moment },
     /// A batch of renewals, which must reach `wanted` replicas.
     Renew { wanted: u32 },
+    /// A batch of done markers that the server is to confirm or restore.
+    KeptMarkers,
     /// A release that the holder waits for.
     Release { lease: LeaseId },
     /// The last renewal of a lease that is left to lapse. `call` waits for the outcome, if set.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::expiry::ExpirySupport;
+use crate::base::recovery_pause::RecoveryPause;
 
 /// The settings of a [`Machine`](super::Machine).
 pub(crate) struct MachineConfig {
@@ -13,8 +14,7 @@ pub(crate) struct MachineConfig {
     pub(crate) prefix: Arc<str>,
     /// The label of the locks that have none.
     pub(crate) default_label: Arc<str>,
-    /// The option `recovery_pause`.
-    pub(crate) recovery_pause: Option<Duration>,
+    pub(crate) recovery_pause: RecoveryPause,
     /// The URL that the log names in an outage. It must have no password.
     pub(crate) url: Arc<str>,
     /// The value of the measurements' attribute `fencelock.backend`.
@@ -36,7 +36,7 @@ impl MachineConfig {
             response_timeout,
             prefix: Arc::default(),
             default_label: Arc::default(),
-            recovery_pause: None,
+            recovery_pause: RecoveryPause::Off,
             url: Arc::default(),
             backend: "",
             lets_linger: false,

@@ -98,7 +98,7 @@ pub(super) enum AcquireStage {
     Replicating(LeaseId),
     /// The acquire is retried after a delay.
     Delayed,
-    /// A periodic job is due, and makes its attempt when this job runs at the recovery pause's end.
+    /// The acquire makes its next attempt when this job runs, at the end of a recovery pause.
     AwaitingPauseEnd(JobId),
     /// A request about a job's done marker is in flight, or waits for its retry.
     Marker(MarkerStage),

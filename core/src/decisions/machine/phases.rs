@@ -99,7 +99,7 @@ impl PendingAcquire {
     }
 
     /// Takes the leases of the offers that were not claimed, from the lock at this position on.
-    fn take_offers(&mut self, position: usize) -> Vec<LeaseId> {
+    pub(super) fn take_offers(&mut self, position: usize) -> Vec<LeaseId> {
         let Some(phases) = &mut self.phases else { return Vec::new() };
         phases
             .resumed

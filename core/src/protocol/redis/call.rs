@@ -2,7 +2,7 @@
 
 use super::command::Command;
 use super::correlation::CorrelationId;
-use super::scripts::Script;
+use super::scripts::{Script, Text};
 use crate::protocol::Claim;
 
 /// The initial capacity of a command, which avoids reallocation for most of them.
@@ -35,6 +35,8 @@ pub struct Call {
     /// Whether ASKING has to precede the call, as the lock's slot is migrating to this node.
     pub(crate) asking: bool,
     pub(super) watermark: WatermarkKey,
+    /// Whether the script is wrapped for a server that may evict keys (`guard.rs`).
+    pub(super) is_guarded: bool,
 }
 
 /// Whether a call's last key is a watermark.
@@ -59,6 +61,7 @@ impl Call {
             overwrites_expiry: false,
             asking: false,
             watermark: WatermarkKey::Absent,
+            is_guarded: false,
         }
     }
 
@@ -115,9 +118,14 @@ impl Call {
         self.command.arg(claim.token.as_bytes())
     }
 
+    /// The script as it is sent.
+    pub(super) fn text(&self) -> &'static Text {
+        if self.is_guarded { self.script.guarded() } else { &self.script.marked }
+    }
+
     /// Identifies the script by the beginning of its hash.
     pub(crate) fn script_id(&self) -> u64 {
-        self.script.marked.sha1.as_bytes().first_chunk().map_or(0, |id| u64::from_be_bytes(*id))
+        self.text().sha1.as_bytes().first_chunk().map_or(0, |id| u64::from_be_bytes(*id))
     }
 
     /// The command that asks which commands the user may not run in scripts on this lock.
@@ -131,7 +139,7 @@ impl Call {
     /// The command with the script's text, for a server that does not know its hash.
     pub(crate) fn with_source(&self) -> Command {
         let mut eval = Command::new("EVAL");
-        eval.arg(&self.script.marked.source);
+        eval.arg(&self.text().source);
         for arg in self.command.args().skip(2) {
             eval.arg(arg);
         }

@@ -78,6 +78,12 @@ impl Command {
         self.packed.extend_from_slice(packed);
     }
 
+    /// Replaces the hash of an `EVALSHA`.
+    pub(super) fn replace_hash(&mut self, sha1: &str) {
+        const START: usize = "$7\r\nEVALSHA\r\n$40\r\n".len();
+        self.packed[START..START + sha1.len()].copy_from_slice(sha1.as_bytes());
+    }
+
     /// The command's name and its arguments.
     pub(super) fn args(&self) -> impl Iterator<Item = &[u8]> {
         self.packed_args().filter_map(|packed| {

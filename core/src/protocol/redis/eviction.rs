@@ -1,7 +1,5 @@
-//! Warns of servers that can't guarantee mutual exclusion: those that evict locks when their
-//! memory is full, those to which other regions write, and those whose scripts are not atomic.
-
-use crate::base::log::log;
+//! Recognises the servers that can't keep a lock: those that evict any key when their memory is full,
+//! those to which other regions write, and those whose scripts are not atomic.
 
 /// Whether a server evicts keys when its memory is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,33 +73,38 @@ pub fn evicts(info: &str) -> Option<&str> {
     }
 }
 
-/// Warns if a server's `INFO` shows a [`Hazard`] or eviction. Returns true if it shows neither a
-/// hazard nor a policy: the server may be Active-Active then, which `INFO crdt` reveals.
-pub(crate) fn warn_if_unsafe(server: &dyn std::fmt::Display, info: &str) -> bool {
-    warn_of_hazard(server, info);
-    match eviction(info) {
-        Eviction::Never => {}
-        Eviction::By(policy) => log!(
-            warn,
-            "{server} evicts keys when its memory is full, also locks, so two clients can hold \
-             one lock; set maxmemory-policy to noeviction (now {policy})"
-        ),
-        Eviction::Untold => {
-            log!(
-                warn,
-                "{server} does not report whether it evicts keys when its memory is full, so two \
-                 clients could hold one lock; check that its eviction policy is noeviction"
-            );
-            return hazard(info).is_none();
-        }
-    }
-    false
+/// Whether a server can keep a lock, by its `INFO`.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Safety {
+    Safe,
+    /// The server evicts only keys that have an expiry, against which the guard protects leases.
+    EvictsVolatile,
+    /// The server does not show its policy. Leases get the guard, which is all that can be done.
+    Hidden,
+    /// The server can grant one lock to two clients. `what` follows the server's name.
+    Unsafe {
+        what: String,
+        remedy: &'static str,
+    },
 }
 
-/// Warns if a server has a [`Hazard`], by its `INFO` or a section of it.
-pub(crate) fn warn_of_hazard(server: &dyn std::fmt::Display, info: &str) {
-    if let Some(Hazard { what, remedy, .. }) = hazard(info) {
-        log!(warn, "{server} is {what}; {remedy}");
+impl Safety {
+    pub(crate) fn of(info: &str) -> Self {
+        if let Some(Hazard { what, remedy, .. }) = hazard(info) {
+            return Self::Unsafe { what: format!("is {what}"), remedy };
+        }
+        match eviction(info) {
+            Eviction::Never => Self::Safe,
+            Eviction::Untold => Self::Hidden,
+            Eviction::By(policy) if policy.starts_with("volatile-") => Self::EvictsVolatile,
+            Eviction::By(policy) => Self::Unsafe {
+                what: format!(
+                    "evicts keys when its memory is full, also locks (maxmemory-policy is \
+                     {policy}), so two clients can hold one lock"
+                ),
+                remedy: "set maxmemory-policy to noeviction or volatile-lru",
+            },
+        }
     }
 }
 

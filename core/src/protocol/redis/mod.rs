@@ -13,6 +13,7 @@ pub(crate) mod errors;
 pub(crate) mod eviction;
 pub(crate) mod fenced;
 pub(crate) mod fenced_set;
+mod guard;
 pub(crate) mod inspection;
 mod login;
 pub(crate) mod protocol;

@@ -1,6 +1,7 @@
 //! The wire protocol (`protocol/redis/README.md`): makes commands, and reads messages. It has no
 //! socket.
 
+mod reclaims;
 mod sets;
 
 use std::borrow::Cow;
@@ -57,10 +58,14 @@ pub struct CommandBuilder {
     pub watermark: WatermarkScope,
     /// The user's own time for which the record of a grant is kept, in ms.
     pub retention_ms: Option<u64>,
-    /// Whether the client has `recovery_pause`.
+    /// Whether the client makes a recovery pause.
     pub reclaims: bool,
     /// During a recovery pause, its end by the server's clock, in ms since 1970.
     pub pause_ends_ms: Option<u64>,
+    /// Whether the server may evict keys that have an expiry, so that calls need their guard.
+    pub may_evict: bool,
+    /// Whether the server can't keep a lock, and the user has not accepted that.
+    pub is_unsafe: bool,
 }
 
 /// The channel on which a client is notified of grants.
@@ -177,6 +182,8 @@ impl CommandBuilder {
             retention_ms: None,
             reclaims: false,
             pause_ends_ms: None,
+            may_evict: false,
+            is_unsafe: false,
         }
     }
 
@@ -258,6 +265,12 @@ impl CommandBuilder {
             ENGINE => Cow::Borrowed(&self.client),
             number => Cow::Owned(format!("{}.{}", self.client, number.0)),
         }
+    }
+
+    /// Whether an attempt for this claim must not be sent, as the server can't keep a lock. A done
+    /// marker is still written, since its job has run.
+    pub(super) fn refuses(&self, claim: &Claim) -> bool {
+        self.is_unsafe && !claim.accepts_unsafe_server && !claim.is_marker
     }
 
     /// Takes the lock, or with `queue` a place in its queue. `mode` is how the engine is notified
@@ -346,22 +359,6 @@ impl CommandBuilder {
         self.with_retention(call, 2 + 2 * claims.len())
     }
 
-    /// During a recovery pause, returns the call that takes the place of the script `action`.
-    fn reclaim(&self, claim: &Claim, action: &str) -> Option<Call> {
-        let ends_ms = self.pause_ends_ms.filter(|_| claim.fixed.is_none())?;
-        let grant = match &claim.grant {
-            Some(lease) if action == "release" || !lease.is_released() => lease.grant,
-            None if action == "release" => Granted::alone(0),
-            _ => return None,
-        };
-        let mut call = self.granting_call(scripts::reclaim(), &claim.name, ALL_KEYS);
-        call.command.arg(claim.token.as_bytes()).number(claim.ttl_ms);
-        call.command.number(grant.fence).number(grant.slot.into()).arg(&*claim.label);
-        call.command.number(ends_ms).arg(action);
-        call.may_arrive_late = action == "release";
-        Some(self.with_retention(call, 7))
-    }
-
     /// Releases the lock.
     pub fn release(&self, claim: &Claim) -> Call {
         if let Some(call) = self.reclaim(claim, "release") {
@@ -428,10 +425,7 @@ impl CommandBuilder {
     /// Renews leases: several of exclusive locks, or a single one of any lock. A fixed expiry is
     /// only confirmed.
     pub fn extend(&self, claims: &[impl AsRef<Claim>]) -> Call {
-        // In a recovery pause, a lease that a batch does not find is renewed again alone.
-        if let [claim] = claims
-            && let Some(call) = self.reclaim(claim.as_ref(), "extend")
-        {
+        if let Some(call) = self.restore(claims) {
             return call;
         }
         if let [claim] = claims

@@ -31,7 +31,9 @@ pub(crate) fn renewal_call(
     is_split: bool,
 ) -> Call {
     match claims {
-        [claim] if is_split && is_exclusive_lease(claim) => commands.extend_key(claim),
+        [claim] if is_split && is_exclusive_lease(claim) && !claim.is_marker => {
+            commands.extend_key(claim)
+        }
         _ => commands.extend(claims),
     }
 }

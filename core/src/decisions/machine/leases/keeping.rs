@@ -9,6 +9,7 @@ use super::{
 use crate::base::ids::{CallId, Id, LeaseId};
 use crate::base::impossible::impossible;
 use crate::base::log_record::LogRecord;
+use crate::base::recovery_pause::RecoveryPause;
 use crate::decisions::urgency::Urgency;
 use crate::protocol::Restorable;
 
@@ -22,7 +23,7 @@ impl Machine {
         until: Moment,
         maybe_in_flight: bool,
     ) -> LeaseId {
-        if self.recovery_pause.is_some() {
+        if self.recovery_pause != RecoveryPause::Off {
             Arc::make_mut(&mut claim).grant = Some(Arc::new(Restorable::new(grant)));
         }
         let (since, leases) = (self.now, &mut self.leases);

@@ -14,7 +14,7 @@ const TTL: Duration = Duration::from_secs(3);
 fn renewing(recovery_pause: Option<Duration>) -> (Machine, LeaseId, Arc<Claim>, Moment) {
     let config = MachineConfig::plain(2 * TTL, ExpirySupport::Stored);
     let mut machine = Machine::new(config, Tokens::draw(), START);
-    machine.recovery_pause = recovery_pause;
+    machine.recovery_pause = recovery_pause.map_or(RecoveryPause::Off, RecoveryPause::Fixed);
     let lock =
         Arc::new(Lock::single("a".into(), LockOptions { ttl: TTL, ..LockOptions::default() }));
     let claim = Arc::new(lock.claim(Token::from_bits(1), &"".into()));

@@ -150,7 +150,8 @@ pub(super) fn closing_for(reason: UnusableReason) -> Closing {
 impl Lane for RedisLane {
     fn submit(&mut self, id: RequestId, request: Request, deadline: Moment, now: Moment) -> Ticket {
         let (call, sent) = match request {
-            Request::Attempt { claim, queue } => (
+            // The shared connection has the error for a server that can't keep a lock.
+            Request::Attempt { claim, queue } if !self.commands.refuses(&claim) => (
                 self.commands.acquire(&claim, queue, self.mode),
                 Sent::Attempt { id, claim, queue, sent: now },
             ),
@@ -162,15 +163,15 @@ impl Lane for RedisLane {
                 return 0;
             }
         };
-        self.connection
-            .call(self.scripts.with_source_once(call), Times { sent: now, deadline }, sent)
-            .0
+        let call = self.scripts.with_source_once(self.commands.guard(call));
+        self.connection.call(call, Times { sent: now, deadline }, sent).0
     }
 
     fn cancel(&mut self, ticket: Ticket, now: Moment) {
         self.connection.abandon(Some(connection::RequestId(ticket)), now, |sent| {
             let Sent::Attempt { id, claim, .. } = sent else { return None };
-            let call = self.scripts.with_source_once(self.commands.cancel(&claim));
+            let call =
+                self.scripts.with_source_once(self.commands.guard(self.commands.cancel(&claim)));
             let deadline = super::withdrawal_deadline(&claim, now);
             Some(Undo { call, deadline, reply_receiver: Sent::Withdrawal { id } })
         });

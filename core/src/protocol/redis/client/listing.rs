@@ -13,7 +13,7 @@ use crate::base::url::{self, RedisUrl};
 use crate::protocol::redis::call::DIAGNOSE;
 use crate::protocol::redis::command::Command;
 use crate::protocol::redis::connection::Times;
-use crate::protocol::redis::protocol::PushMode;
+use crate::protocol::redis::protocol::{PushMode, add_keys};
 use crate::protocol::redis::redis_cli;
 use crate::protocol::redis::resp::Reply;
 use crate::protocol::redis::watermark::WatermarkScope;
@@ -102,6 +102,8 @@ impl RedisProtocol {
         reply: Result<Reply>,
     ) -> Result<Vec<(ServerId, Step, Command)>> {
         let needs_single_locks = self.needs_single_locks();
+        let may_evict = self.servers.commands(server).is_some_and(|(it, _)| it.may_evict);
+        let exists = |server, locks: &[String]| exists(server, locks, may_evict);
         let Some(listing) = self.listings.get_mut(&id) else { return Err(Error::closed()) };
         let mut next = Vec::new();
         match (step, &mut listing.found) {
@@ -289,10 +291,11 @@ fn scan(cursor: &[u8]) -> Command {
     scan
 }
 
-fn exists(server: ServerId, locks: &[String]) -> (ServerId, Step, Command) {
+/// Asks whether any of these locks is held. An evicted lock still has its side key `h` (`guard.lua`).
+fn exists(server: ServerId, locks: &[String], may_evict: bool) -> (ServerId, Step, Command) {
     let mut exists = Command::new("EXISTS");
     for lock in locks {
-        exists.arg(lock);
+        add_keys(&mut exists, lock, if may_evict { "h" } else { "" });
     }
     (server, Step::Exists(locks.to_vec()), exists)
 }

@@ -14,7 +14,6 @@ use crate::protocol::ENGINE;
 use crate::protocol::redis::command::Command;
 use crate::protocol::redis::connection::{Times, broken};
 use crate::protocol::redis::errors::is_out_of_memory;
-use crate::protocol::redis::eviction::{warn_if_unsafe, warn_of_hazard};
 use crate::protocol::redis::protocol::{PushMode, channel};
 use crate::protocol::redis::resp::Reply;
 use crate::protocol::redis::watermark::{PROOF_TAGS, WatermarkScope, proof_commands};
@@ -40,7 +39,8 @@ pub(super) struct Opening {
     left: usize,
     /// Whether the subscription has a reply. Each channel gets one, and only the first counts.
     is_subscribed: bool,
-    has_sent_tracking: bool,
+    /// Whether `INFO` was sent, and with RESP3 `CLIENT TRACKING`.
+    has_sent_optionals: bool,
     /// Whether messages arrive, according to the tests so far.
     messages_arrive: bool,
     /// The error with which the server refused the subscription or a test.
@@ -87,7 +87,7 @@ impl Servers {
             is_second_try,
             left: 0,
             is_subscribed: false,
-            has_sent_tracking: false,
+            has_sent_optionals: false,
             messages_arrive: true,
             refused: None,
             proofs: 0,
@@ -105,10 +105,11 @@ impl Servers {
         if connection.replicates {
             return self.start_round(number, now);
         }
-        if self.opening(server_id).is_some_and(|opening| opening.requests == number)
-            && let Err(error) = self.request_history(server_id, now)
-        {
-            return self.close_connection(number, error, now);
+        if self.opening(server_id).is_some_and(|opening| opening.requests == number) {
+            if let Err(error) = self.ask_for_pause(server_id, now) {
+                return self.close_connection(number, error, now);
+            }
+            self.send_optionals(server_id, now);
         }
         let Some(connection) = self.connections.get_mut(&number) else { return };
         let times = Times { sent: now, deadline };
@@ -133,11 +134,8 @@ impl Servers {
             }
         } else {
             state.subscribe(&channels, times);
-            // With OPTIN, the server tracks no key, but still reports a flush. If the last request
-            // got no reply, this connection goes without.
-            server.is_tracking_unanswered = !server.is_tracking_unanswered;
-            if server.is_tracking_unanswered {
-                opening.has_sent_tracking = true;
+            // With OPTIN, the server tracks no key, but still reports a flush.
+            if opening.has_sent_optionals {
                 opening.left += 1;
                 let mut tracking = Command::new("CLIENT");
                 state.command(
@@ -147,6 +145,18 @@ impl Servers {
                 );
             }
             self.test_messages(server_id, now);
+        }
+    }
+
+    /// Begins the commands at which a proxy may hang up. If they got no reply on the last connection,
+    /// this one goes without.
+    fn send_optionals(&mut self, server_id: ServerId, now: Moment) {
+        let is_proxy = self.is_proxy(server_id);
+        let Some(server) = self.all.get_mut(&server_id) else { return };
+        server.are_optionals_unanswered = !server.are_optionals_unanswered && !is_proxy;
+        if let Some(opening) = server.opening.as_mut().filter(|_| server.are_optionals_unanswered) {
+            opening.has_sent_optionals = true;
+            self.check_safety(server_id, now);
         }
     }
 
@@ -246,22 +256,11 @@ impl Servers {
             }
             // The PING may be refused, but only by a server that has accepted the login.
             Sent::Login => return self.handle_login(number, now),
-            // If the user may not run INFO, no warning is logged.
-            Sent::Memory => {
-                let info = result.ok();
-                let info = info.as_ref().and_then(Reply::text);
-                if info.is_some_and(|info| warn_if_unsafe(&self.config.url, info)) {
-                    self.send_info(number, Some("crdt"), Sent::Regions, now);
+            Sent::Memory | Sent::Regions => self.handle_info(server, sent, &result),
+            Sent::Pause(step) => {
+                if let Err(error) = self.handle_pause_step(server, step, &result, now) {
+                    return self.close_connection(number, error, now);
                 }
-                return;
-            }
-            Sent::Regions => {
-                let info = result.ok();
-                warn_of_hazard(
-                    &self.config.url,
-                    info.as_ref().and_then(Reply::text).unwrap_or_default(),
-                );
-                return;
             }
             // The server survived HELLO, so the next connection logs in as usual.
             Sent::Probe => {
@@ -275,20 +274,27 @@ impl Servers {
                     return self.close_connection(number, error, now);
                 }
             }
-            Sent::Tracking => {
-                if let Some(entry) = self.all.get_mut(&server) {
-                    entry.is_tracking_unanswered = false;
-                }
-            }
             _ => {}
         }
-        let Some(opening) = self.opening(server) else { return };
+        let Some(entry) = self.all.get_mut(&server) else { return };
+        // A reply on a connection that is open already is no part of a later opening.
+        let Some(opening) = entry.opening.as_mut().filter(|it| it.requests == number) else {
+            return;
+        };
+        let last_optional = if opening.resp2 { Sent::Regions } else { Sent::Tracking };
+        entry.are_optionals_unanswered &= sent != last_optional;
         opening.proofs +=
             usize::from(sent == Sent::OneServer && matches!(result, Ok(Reply::Int(1..))));
         opening.is_recognizable |=
             sent == Sent::Identity && result.as_ref().ok().and_then(is_same_server) == Some(true);
         opening.note(match sent {
-            Sent::OneServer | Sent::Identity | Sent::History { .. } | Sent::Tracking => Ok(true),
+            Sent::OneServer
+            | Sent::Identity
+            | Sent::History { .. }
+            | Sent::Pause(_)
+            | Sent::Memory
+            | Sent::Regions
+            | Sent::Tracking => Ok(true),
             Sent::Publish => result.map(|count| matches!(count, Reply::Int(1..))),
             // An error of this test script does not mean that the other scripts fail.
             Sent::ByScript => Ok(!matches!(result, Ok(Reply::Int(0)))),
@@ -316,7 +322,7 @@ impl Servers {
                 return self.close_connection(number, error, now);
             }
             None if opening.messages_arrive => server.commands.mode,
-            None if url.recovery_pause_ms.is_some() && server_id == ServerId::ONLY => {
+            None if url.recovery_pause.fixed_length().is_some() && server_id == ServerId::ONLY => {
                 // A second connection may have broken unnoticed, or have reached another server.
                 let may_pass =
                     opening.messages.is_some() && (opening.is_reconnect || !opening.is_second_try);
@@ -347,6 +353,7 @@ impl Servers {
             proofs,
             is_recognizable,
             refused,
+            has_sent_optionals,
             ..
         }) = server.opening.take()
         else {
@@ -359,8 +366,8 @@ impl Servers {
         server.link =
             Some(Link { requests, messages, mode, is_recognizable, spare: Spare::CLOSED });
         (server.was_open, server.idle_checks) = (true, 0);
+        server.are_optionals_unanswered = false;
         server.mode = mode;
-        let is_eviction_known = std::mem::replace(&mut server.is_eviction_known, true);
         if proofs == PROOF_TAGS {
             server.commands.watermark = WatermarkScope::Server;
         }
@@ -369,8 +376,8 @@ impl Servers {
         }
         self.close_retired_of(server_id);
         self.events.push_back(ServerEvent::Opened { server: server_id, is_reconnect });
-        if !is_eviction_known {
-            self.send_info(requests, None, Sent::Memory, now);
+        if !has_sent_optionals {
+            self.check_safety_late(server_id, !self.is_proxy(server_id), now);
         }
     }
 
@@ -383,17 +390,6 @@ impl Servers {
             && connection.state.as_ref().is_some_and(|state| !state.is_busy())
         {
             self.close_connection(number, broken("it had no subscription"), now);
-        }
-    }
-
-    fn send_info(&mut self, number: ConnectionId, section: Option<&str>, sent: Sent, now: Moment) {
-        let times = Times { sent: now, deadline: now + self.config.connect_timeout };
-        let mut info = Command::new("INFO");
-        if let Some(section) = section {
-            info.arg(section);
-        }
-        if let Some(Connection { state: Some(state), .. }) = self.connections.get_mut(&number) {
-            state.command(&info, times, sent);
         }
     }
 
@@ -411,13 +407,13 @@ impl Servers {
         let Some(opening) = server.opening.take_if(|opening| uses(opening)) else { return };
         let should_retry_opening =
             std::mem::take(&mut server.should_retry_opening) || server.resp2 && !opening.resp2;
-        // If a connection also breaks without CLIENT TRACKING, or the server has given a reason,
-        // that command was not the cause. Nor was it if the command before it has timed out.
+        // If a connection also breaks without the optional commands, or the server has given a reason,
+        // they were not the cause. Nor were they if the subscription has timed out.
         let was_slow = opening.deadline <= now && !opening.is_subscribed;
-        server.is_tracking_unanswered &=
-            opening.has_sent_tracking && !why.is_refusal() && !was_slow;
+        server.are_optionals_unanswered &=
+            opening.has_sent_optionals && !why.is_refusal() && !was_slow;
         let has_second_try =
-            opening.is_reconnect || server.is_tracking_unanswered || !opening.messages_arrive;
+            opening.is_reconnect || server.are_optionals_unanswered || !opening.messages_arrive;
         // A probe that timed out keeps the count, or a slow link might never finish all probes.
         if let HelloHangUp::Probing(count) = server.hello_hang_up {
             server.hello_hang_up = HelloHangUp::Suspected(count);

@@ -261,7 +261,8 @@ impl Servers {
             job.times.sent = now;
             for (at, count) in ranges(job) {
                 let claims = &job.claims[at..at + count];
-                let mut call = renewal_call(&server.commands, claims, job.migration.is_split);
+                let call = renewal_call(&server.commands, claims, job.migration.is_split);
+                let mut call = server.commands.guard(call);
                 call.asking = job.migration.asking;
                 call.command = call.with_source();
                 state.call(

@@ -460,8 +460,11 @@ impl RedisProtocol {
 
     /// Applies the changes of a new slot map to the servers.
     fn apply_map(&mut self, changes: Changes, now: Moment) {
+        let mut broke_at = None;
         for server in changes.left {
             self.servers.note_replaced(server, &taken_over(), now);
+            broke_at =
+                broke_at.max(self.servers.all.get(&server).and_then(|it| it.history.broke_at));
             self.servers.remove(server);
         }
         for (server, host, tags) in changes.opened {
@@ -473,6 +476,10 @@ impl RedisProtocol {
         }
         for successor in changes.successors {
             self.servers.note_take_over(successor, now);
+            // The successor may be the old node, which has come back empty at another address.
+            if let Some(entry) = self.servers.all.get_mut(&successor) {
+                entry.history.broke_at = entry.history.broke_at.max(broke_at);
+            }
             self.events.push_back(Event::Signal(Signal::Suspect(Scope::Server(successor))));
         }
         self.send_waiting(now);

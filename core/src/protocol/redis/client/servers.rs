@@ -23,11 +23,14 @@ pub(super) use self::spare::Spare;
 use super::config::Config;
 use super::opening::Opening;
 use super::replicating::{Replicating, Step};
+use super::safety::SafetyCheck;
+use super::short_pause::{History, PauseStep};
 use super::slot_map::Tags;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::ids::{ConnectionId, ServerId};
 use crate::base::numbered::Numbered;
+use crate::base::recovery_pause::RecoveryPause;
 use crate::base::unhashed::Unhashed;
 use crate::base::url::Host;
 use crate::protocol::lane::{Closing, Connected, LaneEnd, LaneGroup};
@@ -138,10 +141,12 @@ pub(super) enum Sent {
     Tracking,
     /// Tests whether the server shows its history.
     Replication,
-    /// Asks for the recovery pause.
+    /// Asks for the pause of `recovery_pause`.
     History {
         has_memo: bool,
     },
+    /// Asks for the default recovery pause.
+    Pause(PauseStep),
     /// The operation with this number.
     Request(u64),
     /// A step in the wait for replicas.
@@ -182,12 +187,12 @@ pub(super) struct Server {
     pub(super) should_retry_opening: bool,
     /// Whether the server has reported that it is a Sentinel.
     is_sentinel: bool,
-    /// Whether the server's eviction policy was checked.
-    pub(super) is_eviction_known: bool,
+    pub(super) safety: SafetyCheck,
     /// Whether the server has refused the last subscription because its memory was full.
     pub(super) was_full: bool,
-    /// Whether the last `CLIENT TRACKING` got no reply. A proxy may hang up at it.
-    pub(super) is_tracking_unanswered: bool,
+    /// Whether the last optional commands, `CLIENT TRACKING` and `INFO`, got no reply. A proxy may
+    /// hang up at them.
+    pub(super) are_optionals_unanswered: bool,
     /// The time of the server's last fail-over; [`Moment::PAST`] if there was none.
     pub(super) failed_over_at: Moment,
     /// Set while a failed opening is retried: its deadline, and whether this is the second try.
@@ -200,7 +205,9 @@ pub(super) struct Server {
     pub(super) pacing: Pacing,
     /// When the last recovery pause ends, by our clock.
     pub(super) pause_ends: Moment,
-    /// The hash tag for the memo of `lua/history.lua`; `None` for a node without slots.
+    pub(super) history: History,
+    /// The hash tag for the recovery pause's memo; `None` if the client can't use one, as on a node
+    /// without slots.
     pub(super) memo_tag: Option<String>,
 }
 
@@ -250,6 +257,8 @@ pub(super) struct Servers {
     pub(super) has_sentinels: bool,
     /// Whether the log says that a spare connection could not be opened.
     pub(super) has_warned_of_spare: bool,
+    /// How many leases and done markers the client had when a server last became suspect.
+    pub(super) restorable_count: usize,
     pub(super) restore_log: Unhashed<RestoreLog>,
     pub(super) events: VecDeque<ServerEvent>,
 }
@@ -265,7 +274,7 @@ impl Server {
             idle_checks: 0,
             commands: CommandBuilder {
                 retention_ms: config.url.fence_retention_ms,
-                reclaims: config.url.recovery_pause_ms.is_some(),
+                reclaims: config.url.recovery_pause != RecoveryPause::Off,
                 ..commands
             },
             link: None,
@@ -278,9 +287,9 @@ impl Server {
             hello_hang_up: HelloHangUp::Unknown,
             should_retry_opening: false,
             is_sentinel: false,
-            is_eviction_known: false,
+            safety: SafetyCheck::default(),
             was_full: false,
-            is_tracking_unanswered: false,
+            are_optionals_unanswered: false,
             failed_over_at: Moment::PAST,
             retry: None,
             watched: VecDeque::new(),
@@ -288,6 +297,7 @@ impl Server {
             why_unlinked: None,
             pacing: Pacing::default(),
             pause_ends: Moment::PAST,
+            history: History::default(),
             memo_tag: Some("0".to_owned()),
         }
     }
@@ -319,6 +329,7 @@ impl Servers {
             replicating: Replicating::default(),
             has_sentinels: false,
             has_warned_of_spare: false,
+            restorable_count: 0,
             restore_log: Unhashed::default(),
             events: VecDeque::new(),
         }
@@ -360,6 +371,7 @@ impl Servers {
     pub(super) fn note_take_over(&mut self, number: ServerId, now: Moment) {
         if let Some(server) = self.all.get_mut(&number) {
             server.failed_over_at = now;
+            server.history.has_taken_over = true;
         }
     }
 
@@ -636,7 +648,7 @@ impl Servers {
             self.close_retired_of(server);
         }
         // Unlink before any reply is delivered, so that retries use another connection.
-        let link = unusable.as_ref().and_then(|why| self.unlink(server, number, why));
+        let link = unusable.as_ref().and_then(|why| self.unlink(server, number, why, now));
         if let Some(why) = &unusable {
             self.handle_spare_break(server, number, why, now);
         }
@@ -738,12 +750,19 @@ impl Servers {
     }
 
     /// Stops sending new requests on this connection. Returns the link that it was a part of.
-    fn unlink(&mut self, server: ServerId, number: ConnectionId, why: &Error) -> Option<Link> {
+    fn unlink(
+        &mut self,
+        server: ServerId,
+        number: ConnectionId,
+        why: &Error,
+        now: Moment,
+    ) -> Option<Link> {
         let server = self.all.get_mut(&server)?;
         let uses = |link: &Link| link.requests == number || link.messages == Some(number);
         let link = server.link.take_if(|link| uses(link))?;
         server.watched.clear();
         server.why_unlinked = Some(why.clone());
+        server.note_break(now);
         Some(link)
     }
 
@@ -758,6 +777,7 @@ impl Servers {
         self.expire_replication(now);
         self.close_idle(now);
         self.end_pauses(now);
+        self.finish_short_pauses(now);
         self.wake_spares(now);
         self.close_retired(|retired| retired.until <= now);
         let due = self.connections.iter().filter(|(_, connection)| connection.next_timeout <= now);
@@ -769,7 +789,7 @@ impl Servers {
                 self.close_connection(number, self.config.connect_timed_out(name), now);
                 continue;
             };
-            let late = state.expire(now);
+            let (server, late) = (connection.server, state.expire(now));
             connection.next_timeout = state.next_deadline();
             for sent in late {
                 if let Sent::Request(request) = sent {
@@ -781,8 +801,9 @@ impl Servers {
                     });
                 } else if let Sent::Replicating(step) = sent {
                     self.handle_replication_reply(number, step, Err(timed_out()), now);
-                } else if matches!(sent, Sent::Memory | Sent::Regions) {
-                    // These checks are optional, so their timeout is ignored.
+                } else if matches!(sent, Sent::Memory | Sent::Regions) && self.is_open(server) {
+                    // No request waits for a late check, so its timeout leaves the connection open.
+                    self.handle_info(server, sent, &Err(timed_out()));
                 } else if let Some(connection) = self.connections.get_mut(&number)
                     && let Some(state) = &mut connection.state
                 {
@@ -801,7 +822,7 @@ impl Servers {
         alarms
             .chain(retired)
             .chain(paused)
-            .chain([self.spare_timeout()])
+            .chain([self.spare_timeout(), self.short_pause_timeout()])
             .fold(self.replication_timeout().min(self.idle_check_at), Moment::min)
     }
 

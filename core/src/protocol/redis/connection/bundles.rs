@@ -95,7 +95,9 @@ struct Member<'a> {
 }
 
 fn can_be_bundled(call: &Call) -> bool {
-    !call.asking && (call.calls_script(scripts::acquire()) || call.calls_script(scripts::release()))
+    !call.asking
+        && !call.is_guarded
+        && (call.calls_script(scripts::acquire()) || call.calls_script(scripts::release()))
 }
 
 impl<'a> Member<'a> {

@@ -45,8 +45,21 @@ local function has_recorded_expiry(lock, record, owner)
   end
 end
 
+-- Returns the value that L had if the server has evicted it under a valid lease: see guard.lua.
+local function evicted_holder(record, expiries)
+  local holder = string.match(call('GET', record) or '', '^%d+ %d+ (fl1%-%S+)')
+  if not holder or call('PTTL', record) ~= -1 then return nil end
+  local score = call('ZRANGE', expiries, '-1', '-1', 'WITHSCORES')[2]
+  return score and math.floor(score / 1024) > now_ms() and holder
+end
+
 local function is_held(fence, lock, record, expiries, holders)
   local holder = call('GET', lock)
+  if not holder then
+    -- The user may lack the permissions for this check, and is then refused as for a lost lock.
+    local ran, evicted = pcall(evicted_holder, record, expiries)
+    holder = ran and evicted
+  end
   if not holder then return false end
   if string.sub(holder, 1, 6) ~= 'fl1-=:' then
     local recorded, owner = string.match(call('GET', record) or '', '^(%d+) %d+ (%S+)')
@@ -90,9 +103,9 @@ else
 end
 
 -- Ask before the first of several commands. It may be one that the server allows, such as PUBLISH, or DEL on a full
--- server, which then allows all others. The key exists, so this SET changes nothing.
+-- server, which then allows all others. The mark or the record exists, so this SET changes nothing.
 if #ARGV > 3 + (ARGV[3] or 0) then
-  local refusal = probe('SET', KEYS[1], '', 'NX', 'PX', '1')
+  local refusal = probe('SET', KEYS[ARGV[1] == 'mark' and 1 or 2], '', 'NX', 'PX', '1')
   if refusal then return refusal end
 end
 

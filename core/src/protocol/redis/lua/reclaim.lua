@@ -1,5 +1,6 @@
--- reclaim | KEYS L f q w h i [m] | ARGV token ttl fence slot label end_of_pause action(extend,turn,release) [retention] | as that action's script; extend: 2 restored
+-- reclaim | KEYS L f q w h i [m] | ARGV token ttl fence slot label end_of_pause action(extend,turn,release,marker) [retention] | as that action's script; extend and marker: 0 · 1 · 2 restored
 -- Serves a holder in the recovery pause, when the server may have forgotten its lease. `fence` is 0 without a lease.
+-- The action `marker` restores a done marker for the rest of its `ttl`, and never prolongs one.
 local call = redis.call
 local WATERMARK, RETENTION = KEYS[7], ARGV[8]
 
@@ -56,6 +57,17 @@ local function clear_slot()
 end
 
 local is_held = is_known or may_restore()
+if action == 'marker' then
+  -- A fence is at least the time of its grant.
+  local left = math.min(ttl, math.floor(fence / 1000) + ttl - now)
+  if is_known or not is_held or left <= 0 then return is_known and 1 or 0 end
+  -- Start with a write that a full server allows: it then allows the others, too.
+  call('DEL', L)
+  record_grant(fence, ARGV[2], token, label, left)
+  call('SET', L, token, 'PX', string.format('%.0f', left))
+  next_fence()
+  return 2
+end
 -- Start with a write that a full server allows: it then allows the others, too.
 remove_waiters({token})
 if action == 'release' then

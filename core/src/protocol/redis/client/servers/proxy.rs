@@ -57,7 +57,7 @@ pub(super) fn login_advice(url: &RedisUrl) -> Option<&'static str> {
 }
 
 impl Servers {
-    fn is_proxy(&self, server: ServerId) -> bool {
+    pub(crate) fn is_proxy(&self, server: ServerId) -> bool {
         self.all.get(&server).is_some_and(|server| server.hello_hang_up == HelloHangUp::Confirmed)
     }
 
@@ -111,8 +111,7 @@ impl Servers {
                 "{} hangs up at HELLO, as twemproxy does, so the first waiter of each queue polls",
                 server.name
             );
-            (server.commands.mode, server.resp2, server.is_eviction_known) =
-                (PushMode::None, true, true);
+            (server.commands.mode, server.resp2) = (PushMode::None, true);
         }
         server.hello_hang_up != before && server.hello_hang_up != HelloHangUp::Unknown
     }

@@ -1,0 +1,70 @@
+//! Delays an acquire until the end of the recovery pause that would otherwise fail it.
+
+use std::time::Duration;
+
+use super::Machine;
+use super::attempts::Caller;
+use super::background_jobs::BackgroundJob;
+use super::pending_acquires::{AcquireStage, PendingAcquire};
+use crate::base::clock::Moment;
+use crate::base::error::Error;
+use crate::base::impossible::impossible;
+use crate::base::recovery_pause::{AWAITED_PAUSE, RecoveryPause};
+use crate::decisions::attempt::WaitLimit;
+
+/// The shortest wait for the end of a recovery pause, as a server rounds the time that is left.
+const MIN_PAUSE_WAIT: Duration = Duration::from_millis(10);
+/// The longest wait before a job asks again whether a recovery pause has ended. An administrator or
+/// a step of the clock can end the pause early.
+const MAX_PAUSE_WAIT: Duration = Duration::from_secs(1);
+
+impl PendingAcquire {
+    /// Returns when a periodic job tries again in a pause with this time `left`, and its limit from
+    /// then on. `None` for another acquire, or if the caller's own time limit ends first. All hosts
+    /// meet the same pause, so an error would cost the job a whole period.
+    fn next_try_of_job(&self, left: Duration, now: Moment) -> Option<(Moment, WaitLimit)> {
+        let (Some(_), WaitLimit::Once(within)) = (self.lock.options.every, self.wait_limit) else {
+            return None;
+        };
+        let at = now + left.clamp(MIN_PAUSE_WAIT, MAX_PAUSE_WAIT);
+        let rest = within.checked_sub(at.since(self.since))?;
+        (within >= (now + left).since(self.since)).then_some((at, WaitLimit::Once(rest)))
+    }
+
+    /// The limit for the try that follows the default pause. The acquire gets back the time that it
+    /// has lost, which is at most the length of that pause.
+    fn limit_after_short_pause(&self) -> WaitLimit {
+        match self.wait_limit {
+            WaitLimit::For(time) => WaitLimit::For(time.min(AWAITED_PAUSE)),
+            limit => limit,
+        }
+    }
+}
+
+impl Machine {
+    /// Delays an acquire that has failed with the error of a recovery pause, if it is to outlast that
+    /// pause. Returns whether it does.
+    pub(super) fn await_pause_end(&mut self, caller: Caller, error: &Error) -> bool {
+        let Some(acquire) = self.pending_acquires.get_mut(&caller) else {
+            impossible!("an acquire that has ended handles an error");
+            return false;
+        };
+        let Some(left) = error.pause_left() else { return false };
+        let next_try = if self.recovery_pause == RecoveryPause::Short && left <= AWAITED_PAUSE {
+            // The default pause counts as connecting, so it fails no call.
+            Some((self.now + left.max(MIN_PAUSE_WAIT), acquire.limit_after_short_pause()))
+        } else {
+            acquire.next_try_of_job(left, self.now)
+        };
+        let Some((at, wait_limit)) = next_try else { return false };
+        let timer = self.background_jobs.add(BackgroundJob::ContinueAcquire(caller), at);
+        acquire.wait_limit = wait_limit;
+        acquire.stage = AcquireStage::AwaitingPauseEnd(timer);
+        // A wait that has timed out has released its earlier locks already, so every set starts over.
+        let (offers, taken) = (acquire.take_offers(0), std::mem::take(&mut acquire.taken));
+        for lease in offers.into_iter().chain(taken) {
+            self.release_unreturned(lease);
+        }
+        true
+    }
+}

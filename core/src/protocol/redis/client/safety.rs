@@ -1,0 +1,120 @@
+//! Asks each new shared connection whether its server can keep a lock. One that can't gets no attempts,
+//! and one that may evict keys with an expiry gets guarded calls (`guard.rs`).
+
+use super::servers::{Sent, Servers};
+use crate::base::clock::Moment;
+use crate::base::error::{Error, ErrorKind, Result};
+use crate::base::ids::ServerId;
+use crate::base::log::log;
+use crate::protocol::lane::{Closing, LaneEnd};
+use crate::protocol::redis::command::Command;
+use crate::protocol::redis::connection::{Times, broken};
+use crate::protocol::redis::eviction::Safety;
+use crate::protocol::redis::resp::Reply;
+
+/// What the client knows about whether a server can keep a lock.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct SafetyCheck {
+    /// `None` until the server was asked.
+    verdict: Option<Safety>,
+    /// The replies of a check that is in progress.
+    info: Option<String>,
+}
+
+/// The commands of a check. Only the section `crdt` reveals an Active-Active database.
+fn info_commands() -> [(Command, Sent); 2] {
+    let mut regions = Command::new("INFO");
+    regions.arg("crdt");
+    [(Command::new("INFO"), Sent::Memory), (regions, Sent::Regions)]
+}
+
+impl Servers {
+    /// Sends the check on the connection that is being opened, which waits for the replies.
+    pub(super) fn check_safety(&mut self, server: ServerId, now: Moment) {
+        if let Some(entry) = self.all.get_mut(&server) {
+            entry.safety.info = Some(String::new());
+        }
+        for (command, sent) in info_commands() {
+            self.send_check(server, &command, sent, now);
+        }
+    }
+
+    /// Sends the check on the open connection, unless one is in progress. No request waits for it.
+    fn check_safety_again(&mut self, server: ServerId, now: Moment) {
+        let Some(entry) = self.all.get_mut(&server) else { return };
+        if entry.safety.info.is_some() {
+            return;
+        }
+        entry.safety.info = Some(String::new());
+        let times = Times { sent: now, deadline: now + self.config.connect_timeout };
+        for (command, sent) in info_commands() {
+            self.command(server, &command, times, sent);
+        }
+    }
+
+    /// Makes up for the check that an opening has left out, as a proxy may hang up at `INFO`. That is
+    /// risked once for each server, and only if `may_ask`.
+    pub(super) fn check_safety_late(&mut self, server: ServerId, may_ask: bool, now: Moment) {
+        let Some(entry) = self.all.get_mut(&server) else { return };
+        entry.safety.info = None;
+        if entry.safety.verdict.is_none() {
+            self.set_safety(server, Safety::Hidden);
+            if may_ask {
+                self.check_safety_again(server, now);
+            }
+        }
+    }
+
+    /// Handles a reply of the check. A refusal counts as a reply that shows nothing.
+    pub(super) fn handle_info(&mut self, server: ServerId, sent: Sent, reply: &Result<Reply>) {
+        let Some(entry) = self.all.get_mut(&server) else { return };
+        if reply.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unavailable) {
+            entry.safety.info = None;
+        }
+        let Some(info) = &mut entry.safety.info else { return };
+        info.push_str(reply.as_ref().ok().and_then(Reply::text).unwrap_or_default());
+        info.push('\n');
+        if sent != Sent::Regions {
+            return;
+        }
+        let (verdict, has_info) = (Safety::of(info), !info.trim().is_empty());
+        entry.safety.info = None;
+        let url = &self.config.url;
+        match &verdict {
+            _ if entry.safety.verdict.as_ref() == Some(&verdict) => return,
+            Safety::Unsafe { what, remedy } => log!(warn, "{url} {what}; {remedy}"),
+            // If the user may not run INFO, no warning is logged.
+            Safety::Hidden if has_info => log!(
+                warn,
+                "{url} does not report whether it evicts keys when its memory is full, so two \
+                 clients could hold one lock; check that its eviction policy is noeviction or \
+                 begins with volatile"
+            ),
+            _ => {}
+        }
+        self.set_safety(server, verdict);
+    }
+
+    fn set_safety(&mut self, server: ServerId, verdict: Safety) {
+        let Some(entry) = self.all.get_mut(&server) else { return };
+        entry.commands.may_evict = matches!(verdict, Safety::EvictsVolatile | Safety::Hidden);
+        entry.commands.is_unsafe =
+            matches!(verdict, Safety::Unsafe { .. }) && !self.config.url.accepts_unsafe_server;
+        entry.safety.verdict = Some(verdict);
+        // Each lane has a copy of the old settings.
+        let why = broken("the server's eviction policy has changed");
+        self.end_lanes(server, &LaneEnd { why, how: Closing::Finish });
+    }
+
+    /// Returns the error for an attempt on a server that can't keep a lock. The server is asked again,
+    /// so that a running client notices when it has been repaired.
+    pub(super) fn refuse_attempt(&mut self, server: ServerId, now: Moment) -> Option<Error> {
+        self.check_safety_again(server, now);
+        let entry = self.all.get(&server)?;
+        let Some(Safety::Unsafe { what, remedy }) = &entry.safety.verdict else { return None };
+        let what = format!("{} {what}; {remedy}", entry.name);
+        let advice = "only if you accept two holders, give the URL or the client \
+            danger_accept_unsafe_server=true";
+        Some(Error::new(ErrorKind::Unsupported, what, advice))
+    }
+}

@@ -1,0 +1,119 @@
+-- The wrapper around a script on a server that may evict keys with an expiry. It takes two further arguments, which come
+-- last: the key of the ledger, and how long the record of an abandoned lease is kept.
+-- While a lease is held, its record f has no expiry, and neither has h, which says when the lease ends. From these two,
+-- an evicted L is rebuilt. Every release, also one without this wrapper, gives f an expiry, and so is final.
+-- The ledger is a zset, f -> the lease's end. It finds the keys of the leases that nobody releases.
+local RECORD_LIFE, LEDGER = table.remove(ARGV), table.remove(ARGV)
+--@guard_quick
+
+local call, SLOTS, SWEEP_LIMIT = redis.call, 1024, 500
+-- The script has `count` locks. Their keys L are `step` apart, and each f is `offset` behind its L.
+local count, step, offset = --@layout
+
+local function clock()
+  local time = call('TIME')
+  return time[1] * 1000 + math.floor(time[2] / 1000)
+end
+
+local function side_key(F, letter) return string.sub(F, 1, -2) .. letter end
+
+local function integer(number) return string.format('%.0f', number) end
+
+-- Returns when the last lease in h ends; nil without that key.
+local function last_end(H)
+  local score = call('ZRANGE', H, '-1', '-1', 'WITHSCORES')[2]
+  return score and math.floor(score / SLOTS)
+end
+
+-- Returns the record, its TTL and its token, if it is that of a lease.
+local function lease_record(F)
+  return string.match(call('GET', F) or '', '^(%d+ (%d+) (fl1%-%S+).*)')
+end
+
+-- Rebuilds L if it was evicted. Returns the end that h has for the lock, if any.
+local function rebuild(L, F)
+  local ends = last_end(side_key(F, 'h'))
+  if ends and call('EXISTS', L) == 0 and call('PTTL', F) == -1 then
+    local left, _, ttl, holder = ends - clock(), lease_record(F)
+    if holder and left > 0 then
+      -- Start with a write that a full server allows: it then allows the others, too.
+      call('DEL', L)
+      call('SET', L, holder, 'PX', integer(math.min(left, ttl)))
+    end
+  end
+  return ends
+end
+
+-- Drops what was kept for a lease that has ended.
+local function forget(F)
+  call('DEL', side_key(F, 'h'), side_key(F, 'i'))
+  if call('PTTL', F) == -1 and lease_record(F) then call('PEXPIRE', F, RECORD_LIFE) end
+  call('ZREM', LEDGER, F)
+end
+
+-- Makes f and h match L after the script. `ends_before` is the result of rebuild(). Returns true if it has kept a lease anew.
+local function keep(L, F, ends_before)
+  local holder = call('GET', L)
+  local record, _, owner
+  if holder then record, _, owner = lease_record(F) end
+  local is_shared = holder and string.sub(holder, 1, 6) == 'fl1-=:'
+  if holder ~= owner then
+    -- Without a record, the holders of a shared lock still need h and i.
+    if ends_before and not is_shared then forget(F) end
+    return false
+  end
+  local ends, H = call('PTTL', L) + clock(), side_key(F, 'h')
+  if call('PTTL', F) == -1 and math.abs(ends - (ends_before or 0)) <= 1 then return false end
+  -- The record loses its expiry last, so that a failure leaves no key that the ledger does not lead to.
+  call('ZADD', LEDGER, integer(ends), F)
+  if not is_shared then
+    if ends_before then call('DEL', H, side_key(F, 'i')) end
+    call('ZADD', H, integer(ends * SLOTS), holder)
+  end
+  call('SET', F, record)
+  return true
+end
+
+-- Forgets the leases that have expired. Each call can remove more of them than it can add.
+local function sweep()
+  local now = clock()
+  for _, F in ipairs(call('ZRANGE', LEDGER, '-inf', integer(now - 1), 'BYSCORE', 'LIMIT', '0', integer(SWEEP_LIMIT + count))) do
+    local ran = pcall(function()
+      local ends = last_end(side_key(F, 'h'))
+      -- A client without this wrapper may have renewed a shared lease.
+      if ends and ends >= now then call('ZADD', LEDGER, integer(ends), F) else forget(F) end
+    end)
+    -- The user may lack access to this lock, which must not block the sweep for the others.
+    if not ran then call('ZADD', LEDGER, integer(now + RECORD_LIFE), F) end
+  end
+end
+
+-- The scripts for readers and slots give h and i an expiry. Leave it out, if the ledger accepts the lock.
+local function call_without_expiry(command, key, ...)
+  if command == 'PEXPIRE' and count == 1 and (key == side_key(KEYS[2], 'h') or key == side_key(KEYS[2], 'i'))
+    and call('PTTL', key) == -1 and type(redis.pcall('ZADD', LEDGER, integer(clock() + ...), KEYS[2])) == 'number' then
+    return 1
+  end
+  if key == nil then return call(command) end
+  return call(command, key, ...)
+end
+
+local function run_guarded(redis)
+--@script
+end
+
+-- The further keys are not declared. Where the server refuses them, the script runs unprotected.
+local ends_before, has_kept = {}, false
+for i = 1, count do
+  local at = (i - 1) * step + 1
+  local ran, ends = pcall(rebuild, KEYS[at], KEYS[at + offset])
+  ends_before[i] = ran and ends
+end
+local reply = run_guarded(setmetatable({call = call_without_expiry}, {__index = redis}))
+for i = 1, count do
+  local at = (i - 1) * step + 1
+  local ran, is_kept = pcall(keep, KEYS[at], KEYS[at + offset], ends_before[i])
+  has_kept = has_kept or ran and is_kept
+end
+if has_kept then pcall(sweep) end
+return reply
