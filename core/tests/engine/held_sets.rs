@@ -258,3 +258,28 @@ fn later_calls_wait_for_all_parts_of_a_set() {
         tries.each_ref().map(|(_, result)| result.recv_timeout(HANG_LIMIT).unwrap().unwrap());
     assert_eq!(leases.each_ref().map(Option::is_some), [true, false]);
 }
+
+#[test]
+fn a_rollback_restores_the_expiry_that_each_lock_had() {
+    let stage = Stage::new();
+    let client = connect_patiently(&stage.url()).unwrap();
+    let locks = take_fixed(&client, 1_200, None);
+    assert_eq!(act(&client, &locks[1_197..1_199], extend_to(30)), 2);
+    stage.query::<()>("DEL n0000");
+    assert_eq!(act(&client, &locks, extend_to(50)), 0);
+    assert_eq!(["n1198", "n1199"].map(|name| tens_left(&client, name)), [3, 1]);
+}
+
+#[test]
+fn an_error_in_one_part_of_an_extension_rolls_the_others_back() {
+    let stage = Stage::new();
+    let client = connect_patiently(&stage.url()).unwrap();
+    let locks = take_fixed(&client, 1_200, None);
+    // A key of the wrong type fails the script of the first part.
+    stage.query::<()>("DEL n0000");
+    stage.query::<()>("RPUSH n0000 value");
+    let event_loop = EventLoop::new().unwrap();
+    let extension = begin((&client, &event_loop), &locks, extend_to(50));
+    extension.recv_timeout(HANG_LIMIT).unwrap().unwrap_err();
+    assert_eq!(tens_left(&client, "n1199"), 1);
+}

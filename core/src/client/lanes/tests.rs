@@ -476,6 +476,27 @@ fn a_call_keeps_its_time_limit_behind_one_without_a_response() {
 }
 
 #[test]
+fn a_set_waits_for_earlier_calls_on_two_connections() {
+    let mut test = Test::new(LaneUser::Loop(LoopId(1)));
+    test.client.order.note_drop_in();
+    let token = Token::from_bits(1);
+    let release = |test: &mut Test, names: [&str; 2]| {
+        let locks = names.map(|name| (name, token.as_bytes()));
+        let request = TokenSetRequest { locks: &locks, action: TokenAction::Release, outage: None };
+        test.start(Command::ByTokens(request), LOOP);
+    };
+    let count_sent = |test: &mut Test| {
+        let on_shared = test.shared().len();
+        (on_shared, test.script.lock().on_lane.len())
+    };
+    try_each(&mut test, &["c"]);
+    release(&mut test, ["a", "b"]);
+    assert_eq!(count_sent(&mut test), (1, 1));
+    release(&mut test, ["b", "c"]);
+    assert_eq!(count_sent(&mut test), (1, 1), "on either connection, it could overtake a call");
+}
+
+#[test]
 fn sets_whose_retries_share_a_request_block_no_later_call() {
     let mut test = Test::new(LaneUser::Loop(LoopId(1)));
     let token = Token::from_bits(1);

@@ -10,11 +10,12 @@ use super::{
 use crate::base::clock::Moment;
 use crate::base::error::{LossReason, Result};
 use crate::base::expiry::{Expiry, ExpirySupport};
-use crate::base::ids::{CallId, LeaseId};
+use crate::base::ids::{CallId, LeaseId, SetId};
 use crate::base::options::LockOptions;
 use crate::decisions::attempt::WaitLimit;
 use crate::protocol::{
-    Answer, Claim, Granted, Obstacle, Released, ServerStatus, SetAnswer, Signal,
+    self, Answer, Capabilities, Claim, ConnectionId, Granted, Input, Obstacle, Protocol, Released,
+    RequestId, ServerStatus, SetAnswer, Signal,
 };
 
 const START: Moment = Moment::from_nanos(1);
@@ -30,10 +31,16 @@ struct Host {
 impl Host {
     /// Begins to wait for `count` locks.
     fn acquiring(count: usize, options: &LockOptions) -> Self {
-        let config = MachineConfig::plain(TTL, ExpirySupport::Stored);
+        Self::acquiring_each(&vec![options.clone(); count], TTL)
+    }
+
+    /// Begins to wait for one lock with each of these options.
+    fn acquiring_each(options: &[LockOptions], response_timeout: Duration) -> Self {
+        let count = options.len();
+        let config = MachineConfig::plain(response_timeout, ExpirySupport::Stored);
         let mut machine = Machine::new(config, Tokens::draw(), START);
         machine.max_set_size = 500;
-        let lock = |at: usize| Lock::single(format!("{at:04}").into(), options.clone());
+        let lock = |at: usize| Lock::single(format!("{at:04}").into(), options[at].clone());
         let all =
             lock(0).and((1..count).map(|at| Arc::new(lock(at))).collect(), (0..count).collect());
         machine.acquire(
@@ -109,6 +116,13 @@ impl Host {
             Some(Event::Acquired { lease, .. }) => lease,
             event => panic!("no lease, but {event:?}"),
         }
+    }
+
+    /// Returns the set of the two leases that were just acquired.
+    fn acquired_pair(&mut self) -> SetId {
+        let first = self.acquired();
+        let members = vec![first, self.machine.take_other(first).unwrap()];
+        self.machine.form_set(members, self.now)
     }
 
     /// Confirms all renewals for this long, and returns their number.
@@ -211,9 +225,7 @@ fn a_late_renewal_of_an_offer_does_not_end_the_lock_that_has_claimed_it() {
 fn release_after(delay: Duration, is_forced: bool) -> (Result<()>, Host) {
     let mut host = Host::acquiring(2, &leases());
     let claim = host.grant(2);
-    let first = host.acquired();
-    let members = vec![first, host.machine.take_other(first).unwrap()];
-    let set = host.machine.form_set(members, START);
+    let set = host.acquired_pair();
     host.machine.release_set(set, CALL, (SetEnd::Release, None), START);
     let releases = [(); 2].map(|()| host.next_request().unwrap());
     assert_eq!(
@@ -252,5 +264,69 @@ fn a_lease_that_the_server_lacked_before_its_deadline_is_lost() {
     for (delay, is_forced) in [(TTL / 2, false), (TTL, true)] {
         let error = release_after(delay, is_forced).0.unwrap_err();
         assert_eq!((error.loss(), error.lock()), (Some(LossReason::Refused), Some("0000")));
+    }
+}
+
+#[test]
+fn a_set_ends_with_its_earliest_lease() {
+    for times_left in [[TTL / 2, TTL], [TTL, TTL / 2]] {
+        let mut host = Host::acquiring(2, &leases());
+        let (reply_to, _) = host.next_attempt();
+        let grants = times_left.map(|left| (Granted::alone(1), START + left));
+        host.respond(reply_to, Response::Set(SetAnswer::Granted(grants.into())));
+        let set = host.acquired_pair();
+        host.machine.check_set(set, START).unwrap();
+        // No timer runs in between, as in a process that was frozen.
+        let error = host.machine.check_set(set, START + TTL * 3 / 4).unwrap_err();
+        assert_eq!(error.loss(), Some(LossReason::Expired));
+    }
+}
+
+/// A protocol that is sent nothing, and lets any releases share a request.
+#[derive(Debug)]
+struct Batching;
+
+impl Protocol for Batching {
+    fn capabilities(&self) -> Capabilities {
+        unreachable!("the machine has its configuration")
+    }
+
+    fn submit(&mut self, _: RequestId, _: Request, _: Moment, _: Moment) {}
+
+    fn cancel(&mut self, _: RequestId, _: Moment) {}
+
+    fn handle(&mut self, _: Input<'_>, _: Moment) {}
+
+    fn poll_event(&mut self, _: Moment) -> Option<protocol::Event> {
+        None
+    }
+
+    fn poll_transmit(&mut self, _: &mut Vec<u8>) -> Option<ConnectionId> {
+        None
+    }
+
+    fn poll_timeout(&self) -> Moment {
+        Moment::NEVER
+    }
+}
+
+#[test]
+fn a_short_lease_does_not_shorten_the_timeout_of_a_release_that_it_shares() {
+    let response_timeout = 10 * TTL;
+    for ttls in [[TTL, 100 * TTL], [100 * TTL, TTL]] {
+        let options = ttls.map(|ttl| LockOptions { ttl, ..leases() });
+        let mut host = Host::acquiring_each(&options, response_timeout);
+        while host.machine.events.is_empty() {
+            host.grant(2);
+        }
+        let set = host.acquired_pair();
+        host.machine.release_set(set, CALL, (SetEnd::Release, None), START);
+        let mut action = host.machine.poll_action().unwrap();
+        host.machine.batch_requests(&mut action, &Batching);
+        let Action::Request { request: Request::ReleaseAll { claims }, deadline, .. } = action
+        else {
+            panic!("no part, but {action:?}")
+        };
+        assert_eq!((claims.len(), deadline), (2, START + response_timeout));
     }
 }
