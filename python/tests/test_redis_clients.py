@@ -181,6 +181,26 @@ def test_sentinels_are_asked_for_the_primary(request: pytest.FixtureRequest) -> 
         )
 
 
+@pytest.mark.unix("a Sentinel, which is not started under wine")
+@pytest.mark.parametrize("library", CLIENTS)
+def test_min_other_sentinels_counts(library: str, request: pytest.FixtureRequest) -> None:
+    primary = Server()
+    request.addfinalizer(primary.stop)
+    sentinel = Sentinel(primary)
+    request.addfinalizer(sentinel.stop)
+    manager = sys.modules[library].Sentinel(
+        [(HOST, sentinel.port)], min_other_sentinels=1, sentinel_kwargs={"password": "s&=@"}
+    )
+    # Unlike `connect`, a single attempt does not retry until its timeout.
+    with (
+        fencelock.connect(
+            manager.master_for("locks"), lazy=True, connect_timeout=60, response_timeout=60
+        ) as client,
+        pytest.raises(fencelock.UnavailableError, match="too few for min_other_sentinels=1"),
+    ):
+        client.lock("a", ttl=60).try_acquire()
+
+
 if LONG:  # A new cluster needs 2 s before it serves.
 
     @pytest.mark.unix("a cluster, which is not started under wine")

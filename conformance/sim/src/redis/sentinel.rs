@@ -34,7 +34,9 @@ impl Redis {
             [b"HELLO"] => list(&["server", "redis", "version", "7.0.0", "mode", "sentinel"]),
             [b"SENTINEL", b"MASTERS"] => {
                 let fields = ["name", GROUP, "ip", HOST, "port", &port, "config-epoch", &epoch];
-                Reply::List(vec![list(&fields)])
+                let others = (SENTINELS - 1).to_string();
+                let counts = ["num-other-sentinels", &others, "quorum", "2"];
+                Reply::List(vec![list(&[&fields[..], &counts].concat())])
             }
             [b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", _] => list(&[HOST, &port]),
             [b"SUBSCRIBE", channel] => {

@@ -12,6 +12,7 @@ const OWN_PARAMETERS: &[&str] = &[
     "db",
     "fence_retention",
     "master",
+    "min_other_sentinels",
     "min_replicas",
     "password",
     "password_file",

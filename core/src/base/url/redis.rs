@@ -25,6 +25,10 @@ const MAX_ANNOUNCED: usize = 1000;
 /// accepts a server without a password. It is not for programs.
 const OPTIONAL_PASSWORD: &str = "_optional_password";
 
+/// The parameter by which `fencelock doctor` makes a connection fail unless all Sentinels answer,
+/// are trusted, and agree. It is not for programs.
+const COMPARE_SENTINELS: &str = "_compare_sentinels";
+
 /// Where a Redis listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Address {
@@ -141,6 +145,10 @@ pub(crate) struct SentinelUrl {
     pub(crate) group: Option<String>,
     /// The Sentinels' own user and password. Without one, they get those of the servers.
     pub(crate) login: Login,
+    /// How many others a Sentinel must know to be trusted, even if its quorum needs fewer.
+    pub(crate) min_others: u32,
+    /// Whether the URL has [`COMPARE_SENTINELS`].
+    pub(crate) compares_all: bool,
 }
 
 /// Formats the URL for messages, without the password.
@@ -362,8 +370,9 @@ fn parse_login(user_info: &str) -> Result<Login> {
 
 /// The port of a host that is named without one.
 fn default_port(kind: Kind, query: &str) -> u16 {
-    let is_sentinel_parameter =
-        |name: &str| name.starts_with("master") || name.starts_with("sentinel");
+    let is_sentinel_parameter = |name: &str| {
+        ["master", "sentinel", "min_other_sentinels"].iter().any(|start| name.starts_with(start))
+    };
     if kind == Kind::Sentinel || query.split('&').any(is_sentinel_parameter) { 26379 } else { 6379 }
 }
 
@@ -397,6 +406,13 @@ fn parse_db(digits: &str) -> Result<u32> {
             "the URL's database is not a whole number",
             "write it as /0 or ?db=0; to separate names, write ?prefix=NAME:",
         )
+    })
+}
+
+fn parse_count(name: &str, digits: &str) -> Result<u32> {
+    digits.parse().map_err(|_| {
+        let what = format!("the URL's {name} is not a whole number");
+        Error::invalid(what, "write a number such as 1")
     })
 }
 
@@ -468,6 +484,10 @@ fn parse_query(
 ) -> Result<()> {
     let mut seen: Vec<&str> = Vec::new();
     for pair in query.split('&').filter(|pair| !matches!(*pair, "" | OPTIONAL_PASSWORD)) {
+        if pair == COMPARE_SENTINELS {
+            parsed.sentinel.get_or_insert_default().compares_all = true;
+            continue;
+        }
         let (given, value) = pair.split_once('=').unwrap_or((pair, ""));
         let (written, value) = (value, decode(value)?);
         let name = match parameters::read(given, &value)? {
@@ -506,13 +526,9 @@ fn parse_query(
                 ));
             }
             "db" => values.db(parse_db(&value)?)?,
-            "min_replicas" => {
-                parsed.min_replicas = value.parse().map_err(|_| {
-                    Error::invalid(
-                        "the URL's min_replicas is not a whole number",
-                        "write a number such as 1",
-                    )
-                })?;
+            "min_replicas" => parsed.min_replicas = parse_count(name, &value)?,
+            "min_other_sentinels" => {
+                parsed.sentinel.get_or_insert_default().min_others = parse_count(name, &value)?;
             }
             "fence_retention" => parsed.fence_retention_ms = Some(parse_retention_ms(&value)?),
             "recovery_pause" => parsed.recovery_pause = parse_pause(&value)?,

@@ -227,11 +227,19 @@ fn sentinel_login_and_announced_addresses_are_parsed() {
 }
 
 #[test]
+fn min_other_sentinels_is_a_count() {
+    assert_eq!(ok("redis://a,b?min_other_sentinels=2").sentinel.unwrap().min_others, 2);
+    let error = parse("redis://a,b?min_other_sentinels=-1").unwrap_err();
+    assert!(error.to_string().contains("min_other_sentinels is not a whole number"), "{error}");
+}
+
+#[test]
 fn sentinel_parameters_change_the_default_port() {
     for (url, port) in [
         ("redis://h", 6379),
         ("redis://h?master=m", 26379),
         ("redis://h?sentinel_password=p", 26379),
+        ("redis://h?min_other_sentinels=1", 26379),
         ("redis://h:7?master=m", 7),
     ] {
         let Address::Tcp { hosts, .. } = ok(url).address else { panic!("{url}") };

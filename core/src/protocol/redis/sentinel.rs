@@ -1,4 +1,4 @@
-//! Parses the Sentinels' replies, and decides which primary to trust if they disagree.
+//! Parses the Sentinels' replies, and decides which Sentinels and which primary to trust.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::url::Host;
 use crate::protocol::redis::resp::Reply;
+use crate::protocol::redis::server_info;
 
 /// How long we wait for the other Sentinels once one has answered.
 pub(crate) const STRAGGLER_WAIT: Duration = Duration::from_millis(250);
@@ -21,6 +22,14 @@ pub(crate) const MAJORITY_LAG: Duration = Duration::from_secs(5);
 const MINORITY_LAG: Duration = Duration::from_secs(60);
 /// The pause before we connect again to a Sentinel that can't be reached.
 pub(crate) const RESUBSCRIBE_PAUSE: Duration = Duration::from_secs(1);
+/// How often one address is asked at most, to hear the several Sentinels that it may lead to. That
+/// misses one of three random Sentinels in 0.15 % of the cases.
+pub(crate) const QUERIES_PER_ADDRESS: usize = 16;
+/// The pause before an address whose Sentinel is not trusted is asked again in the same round.
+pub(crate) const REPEAT_PAUSE: Duration = Duration::from_millis(10);
+/// The pause between rounds while too few Sentinels are trusted. A Sentinel that was reset or
+/// configured anew finds the others within 2 s.
+pub(crate) const RECHECK_PAUSE: Duration = Duration::from_secs(1);
 /// The channels on which Sentinels announce a fail-over. The Sentinel that leads the fail-over
 /// announces it first. The last channel announces `SENTINEL MONITOR`, and the user may lack it.
 pub(crate) const FAIL_OVER_CHANNELS: [&str; 3] = ["+switch-master", "+promoted-slave", "+monitor"];
@@ -36,12 +45,46 @@ pub(crate) struct Primary {
     pub(crate) epoch: u64,
     /// The Sentinel's `down-after-milliseconds`, for `fencelock doctor`.
     pub(crate) down_after_ms: Option<u64>,
+    /// How many Sentinels must see a failure for a fail-over, by this Sentinel's configuration.
+    pub(crate) quorum: u32,
+    /// How many other Sentinels of the group this Sentinel knows, whether they are up or not.
+    pub(crate) other_sentinels: u32,
 }
 
 impl Primary {
     /// Whether two Sentinels name the same primary. Their settings may differ.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         (&self.host, &self.group, self.epoch) == (&other.host, &other.group, other.epoch)
+    }
+
+    /// Fails if the `sentinel` that names this primary knows too few others. Such a Sentinel has
+    /// probably started alone, and watches a server that the others don't.
+    pub(crate) fn check_trust(&self, sentinel: &Host, min_others: u32) -> Result<()> {
+        let (requirement, advice) = if self.other_sentinels < self.quorum.saturating_sub(1) {
+            (
+                format!("its quorum of {}", self.quorum),
+                "make all Sentinels monitor the same primary (SENTINEL MONITOR), and they find \
+                 each other within seconds; a single Sentinel needs a quorum of 1",
+            )
+        } else if self.other_sentinels < min_others {
+            (
+                format!("min_other_sentinels={min_others}"),
+                "make all Sentinels monitor the same primary (SENTINEL MONITOR), and they find \
+                 each other within seconds; or lower min_other_sentinels",
+            )
+        } else {
+            return Ok(());
+        };
+        let what = format!(
+            "{} is not trusted: it names {} as the primary of {}, but knows {} other Sentinel{}, \
+             too few for {requirement}",
+            Name(sentinel),
+            server_info::Name(&self.host),
+            self.group,
+            self.other_sentinels,
+            if self.other_sentinels == 1 { "" } else { "s" },
+        );
+        Err(Error::new(ErrorKind::Unavailable, what, advice))
     }
 }
 
@@ -115,11 +158,16 @@ pub(crate) fn read_groups(groups: &Reply) -> Vec<Primary> {
         let field = |name: &str| {
             fields.chunks_exact(2).find(|pair| pair[0].text() == Some(name))?[1].text()
         };
+        let count = |name: &str| field(name)?.parse::<u32>().ok();
+        let other_sentinels = count("num-other-sentinels");
         Some(Primary {
             host: (field("ip")?.to_owned(), field("port")?.parse().ok()?),
             group: field("name")?.to_owned(),
             epoch: field("config-epoch")?.parse().ok()?,
             down_after_ms: field("down-after-milliseconds").and_then(|ms| ms.parse().ok()),
+            // A service that only imitates a Sentinel may lack these fields, and has no quorum then.
+            quorum: other_sentinels.and(count("quorum")).unwrap_or(1),
+            other_sentinels: other_sentinels.unwrap_or(0),
         })
     };
     groups.iter().filter_map(read).collect()
@@ -161,12 +209,87 @@ pub(crate) fn choose_group(groups: Vec<Primary>, wanted: Option<&str>) -> Result
     })
 }
 
+/// Compares the answers of all Sentinels, for `fencelock doctor`.
+///
+/// # Errors
+///
+/// `Unsupported` if they name different primaries or one is not trusted, and otherwise
+/// `Unavailable` if one of the `hosts` has named no primary.
+pub(crate) fn compare(
+    hosts: &[Host],
+    answers: &[(Host, Result<Primary>)],
+    min_others: u32,
+) -> Result<()> {
+    let named: Vec<(&Host, &Primary)> =
+        answers.iter().filter_map(|(host, answer)| Some((host, answer.as_ref().ok()?))).collect();
+    let distrust =
+        named.iter().find_map(|(host, primary)| primary.check_trust(host, min_others).err());
+    if named.iter().any(|(_, primary)| primary.host != named[0].1.host) {
+        let describe = |(host, primary): &(&Host, &Primary)| {
+            format!("{} says {}", Name(host), server_info::Name(&primary.host))
+        };
+        let mut claims: Vec<String> = named.iter().map(describe).collect();
+        claims.sort_unstable();
+        claims.dedup();
+        let what = format!(
+            "the Sentinels name different primaries, so two clients can hold one lock: {}",
+            claims.join(", ")
+        );
+        return Err(Error::new(
+            ErrorKind::Unsupported,
+            what,
+            "unless a fail-over is in progress, make all Sentinels monitor the same primary \
+             (SENTINEL MONITOR), and name only Sentinels of one deployment in the URL",
+        ));
+    }
+    if let Some(distrust) = distrust {
+        return Err(Error::new(ErrorKind::Unsupported, distrust.to_string(), ""));
+    }
+    let Some(missing) = hosts.iter().find(|host| named.iter().all(|(other, _)| other != host))
+    else {
+        return Ok(());
+    };
+    let failure = answers.iter().find(|(host, _)| host == missing);
+    let why = match failure {
+        Some((_, Err(error))) => error.to_string(),
+        _ => "it did not answer in time".to_owned(),
+    };
+    let what = format!("{} can't be compared with the others: {why}", Name(missing));
+    Err(Error::new(ErrorKind::Unavailable, what, "").permanent())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn primary(port: u16, epoch: u64) -> Primary {
-        Primary { host: ("h".to_owned(), port), group: "m".to_owned(), epoch, down_after_ms: None }
+        Primary {
+            host: ("h".to_owned(), port),
+            group: "m".to_owned(),
+            epoch,
+            down_after_ms: None,
+            quorum: 1,
+            other_sentinels: 0,
+        }
+    }
+
+    #[test]
+    fn a_sentinel_must_know_enough_others_for_its_quorum_and_for_the_url() {
+        for (fields, min_others, is_trusted) in [
+            ("quorum 1 num-other-sentinels 0", 0, true),
+            ("quorum 2 num-other-sentinels 0", 0, false),
+            ("quorum 2 num-other-sentinels 1", 1, true),
+            ("quorum 3 num-other-sentinels 1", 0, false),
+            ("quorum 2 num-other-sentinels 1", 2, false),
+            ("quorum 2", 0, true),
+            ("flags master", 1, false),
+        ] {
+            let words = format!("name m ip h port 1 config-epoch 0 {fields}");
+            let group = words.split(' ').map(|word| Reply::Text(word.as_bytes().into()));
+            let groups = read_groups(&Reply::List(vec![Reply::List(group.collect())]));
+            let trust = groups[0].check_trust(&Host::default(), min_others);
+            assert_eq!(trust.is_ok(), is_trusted, "{fields}, {min_others}");
+        }
     }
 
     #[test]

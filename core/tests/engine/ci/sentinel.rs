@@ -180,6 +180,22 @@ fn errors_explain_a_misconfigured_sentinel() {
 }
 
 #[test]
+fn a_single_sentinel_is_trusted_only_with_a_quorum_of_one() {
+    let server = TestServer::start();
+    let sentinel = TestServer::start_sentinel();
+    let mut connection = sentinel.connection();
+    let monitor = ("MONITOR", "locks", "127.0.0.1", server.port(), 2);
+    redis::cmd("SENTINEL").arg(monitor).exec(&mut connection).unwrap();
+    let name = format!("the Sentinel 127.0.0.1:{} is not trusted", sentinel.port());
+    eventually("a round ends within the timeout", || {
+        let error = refused(&sentinel.url());
+        error.kind() == ErrorKind::Unavailable && error.to_string().contains(&name)
+    });
+    redis::cmd("SENTINEL").arg(("SET", "locks", "quorum", 1)).exec(&mut connection).unwrap();
+    drop(take(&connect(&sentinel.url()), "a"));
+}
+
+#[test]
 fn sentinels_and_servers_may_have_passwords_of_their_own() {
     let group = TestGroup::start(0);
     let set_password = |server: &TestServer, password: &str| {

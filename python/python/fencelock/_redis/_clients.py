@@ -433,6 +433,8 @@ def _sentinel_server(pool: Any, settings: Settings, given: TlsParts) -> Server: 
     query = f"master={quote(pool.service_name, safe='')}"
     if user or password:
         query += f"&sentinel_password={password}" + (f"&sentinel_username={user}" if user else "")
+    if (min_others := getattr(manager, "min_other_sentinels", 0)) > 0:
+        query += f"&min_other_sentinels={min_others}"
     hosts = _join_hosts(map(_address_from, sentinels))
     rest = f"{_format_login(settings)}{hosts}/{_read_database(settings)}?{query}"
     return _tcp_server("+sentinel", rest, settings, given)

@@ -1,6 +1,7 @@
 //! Tracks the primary through its Sentinels. The client queries them before it connects, and
 //! subscribes to their fail-over announcements.
 
+use super::HAS_REPORTS;
 use super::config::Config;
 use super::discovery::{Discovery, Query, QueryResult};
 use crate::base::clock::Moment;
@@ -8,8 +9,8 @@ use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::log::log;
 use crate::base::url::Host;
 use crate::protocol::redis::sentinel::{
-    KnownPrimary, MAJORITY_LAG, Name, Primary, REFRESH_TIMEOUT, RESUBSCRIBE_PAUSE, STRAGGLER_WAIT,
-    group_names, several_groups,
+    KnownPrimary, MAJORITY_LAG, Name, Primary, QUERIES_PER_ADDRESS, RECHECK_PAUSE, REFRESH_TIMEOUT,
+    REPEAT_PAUSE, RESUBSCRIBE_PAUSE, STRAGGLER_WAIT, compare, group_names, several_groups,
 };
 use crate::protocol::redis::server_info;
 
@@ -20,6 +21,10 @@ pub(super) struct Sentinels {
     hosts: Vec<Host>,
     /// Whether the URL names the group.
     is_group_named: bool,
+    /// The URL's `min_other_sentinels`.
+    min_others: u32,
+    /// Whether the first round [compares](compare) all Sentinels, for `fencelock doctor`.
+    compares_all: bool,
     known: KnownPrimary,
     /// The round of queries to all Sentinels, if one is in progress.
     pending_refresh: Option<Refresh>,
@@ -33,13 +38,22 @@ pub(super) struct Sentinels {
     conflict_warning_at: Option<Moment>,
 }
 
+/// A round of queries to all Sentinels.
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
 struct Refresh {
     until: Moment,
+    /// The primaries that trusted Sentinels have named.
     reported: Vec<Primary>,
+    /// The answers of Sentinels that know too few others. They choose no primary.
+    distrusted: Vec<(Host, Primary)>,
+    /// The addresses to ask again, and when.
+    repeats: Vec<(Host, Moment)>,
+    /// How many answers are outstanding, including those to `repeats`.
     left: usize,
     failure: Option<Error>,
+    /// All answers, if the round compares them.
+    compared: Option<Vec<(Host, Result<Primary>)>>,
 }
 
 /// What the client has learned from a Sentinel's reply.
@@ -56,9 +70,12 @@ impl Sentinels {
     pub(super) fn new(config: &Config) -> Self {
         let (hosts, is_group_named) = (config.hosts().to_vec(), config.sentinel_group().is_some());
         let (known, unsubscribed) = (KnownPrimary::default(), Vec::new());
+        let url = config.url.sentinel.as_ref();
         Self {
             hosts,
             is_group_named,
+            min_others: url.map_or(0, |url| url.min_others),
+            compares_all: url.is_some_and(|url| url.compares_all),
             known,
             pending_refresh: None,
             unsubscribed,
@@ -101,10 +118,26 @@ impl Sentinels {
         }
         self.refresh_at = Moment::NEVER;
         let is_known = self.known.primary.is_some();
-        let until = if is_known { deadline.min(now + REFRESH_TIMEOUT) } else { deadline };
-        let left = self.hosts.len();
-        self.pending_refresh = Some(Refresh { until, reported: Vec::new(), left, failure: None });
-        for host in &self.hosts {
+        let is_comparison = HAS_REPORTS && self.compares_all && !is_known;
+        let until = if is_comparison {
+            // A silent Sentinel must not hide the result behind the caller's timeout.
+            now + deadline.since(now) / 2
+        } else if is_known {
+            deadline.min(now + REFRESH_TIMEOUT)
+        } else {
+            deadline
+        };
+        let queries = if is_comparison { QUERIES_PER_ADDRESS } else { 1 };
+        self.pending_refresh = Some(Refresh {
+            until,
+            reported: Vec::new(),
+            distrusted: Vec::new(),
+            repeats: Vec::new(),
+            left: self.hosts.len() * queries,
+            failure: None,
+            compared: is_comparison.then(Vec::new),
+        });
+        for host in self.hosts.iter().flat_map(|host| std::iter::repeat_n(host, queries)) {
             discovery.start(Query::Primary, host.clone(), until, now);
         }
         if !self.is_watching {
@@ -128,18 +161,31 @@ impl Sentinels {
                 SentinelOutcome::Nothing
             }
             (Query::NewPrimary, Ok(QueryResult::Primary(primary))) => {
-                self.handle_announcement(primary, now)
+                self.handle_announcement(&host, primary, now)
             }
-            (Query::Primary, result) => self.handle_reply(result, now),
+            (Query::Primary, Ok(QueryResult::Primary(primary))) => {
+                self.handle_reply(host, Ok(primary), now)
+            }
+            (Query::Primary, Err(error)) => self.handle_reply(host, Err(error), now),
             _ => SentinelOutcome::Nothing,
         }
     }
 
     /// Handles the primary that one Sentinel names after an announcement. Only a newer epoch counts
-    /// by itself. If the Sentinel contradicts the known primary otherwise, all are asked.
-    fn handle_announcement(&mut self, reported: Primary, now: Moment) -> SentinelOutcome {
+    /// by itself. If the Sentinel contradicts the known primary otherwise, or is not trusted, all
+    /// are asked.
+    fn handle_announcement(
+        &mut self,
+        host: &Host,
+        reported: Primary,
+        now: Moment,
+    ) -> SentinelOutcome {
         match &self.known.primary {
             Some(known) if known.group != reported.group => {}
+            // Behind a shared address, the announcement may have come from another Sentinel.
+            Some(_) if reported.check_trust(host, self.min_others).is_err() => {
+                self.refresh_at = now;
+            }
             Some(known) if known.epoch < reported.epoch => {
                 let moved = self.known.learn(reported, now);
                 return if moved { SentinelOutcome::Moved } else { SentinelOutcome::Nothing };
@@ -152,13 +198,36 @@ impl Sentinels {
         SentinelOutcome::Nothing
     }
 
-    fn handle_reply(&mut self, result: Result<QueryResult>, now: Moment) -> SentinelOutcome {
+    fn handle_reply(
+        &mut self,
+        host: Host,
+        answer: Result<Primary>,
+        now: Moment,
+    ) -> SentinelOutcome {
+        let needs_primary = self.primary().is_none();
         let Some(pending_refresh) = &mut self.pending_refresh else {
             return SentinelOutcome::Nothing;
         };
         pending_refresh.left = pending_refresh.left.saturating_sub(1);
-        match result {
-            Ok(QueryResult::Primary(primary)) => {
+        if HAS_REPORTS && let Some(compared) = &mut pending_refresh.compared {
+            compared.push((host, answer));
+            let is_complete = pending_refresh.left == 0;
+            return if is_complete { self.finish_refresh(now) } else { SentinelOutcome::Nothing };
+        }
+        match answer {
+            Ok(primary) if primary.check_trust(&host, self.min_others).is_err() => {
+                let earlier = pending_refresh.distrusted.iter().filter(|(other, _)| *other == host);
+                let may_repeat = earlier.count() + 1 < QUERIES_PER_ADDRESS;
+                // The next connection to a shared address may reach a Sentinel that is trusted.
+                if needs_primary && may_repeat && pending_refresh.reported.is_empty() {
+                    pending_refresh.repeats.push((host.clone(), now + REPEAT_PAUSE));
+                    pending_refresh.left += 1;
+                }
+                pending_refresh.distrusted.push((host, primary));
+            }
+            Ok(primary) => {
+                let repeats = std::mem::take(&mut pending_refresh.repeats);
+                pending_refresh.left = pending_refresh.left.saturating_sub(repeats.len());
                 pending_refresh.reported.push(primary);
                 pending_refresh.until = pending_refresh.until.min(now + STRAGGLER_WAIT);
             }
@@ -166,7 +235,7 @@ impl Sentinels {
             Err(error) if pending_refresh.failure.as_ref().is_none_or(Error::is_retryable) => {
                 pending_refresh.failure = Some(error);
             }
-            _ => {}
+            Err(_) => {}
         }
         let chosen = self.known.choose(&pending_refresh.reported);
         let has_majority = chosen.is_some_and(|(_, agree)| agree > self.hosts.len() / 2);
@@ -180,9 +249,17 @@ impl Sentinels {
     }
 
     fn finish_refresh(&mut self, now: Moment) -> SentinelOutcome {
-        let Some(Refresh { reported, failure, .. }) = self.pending_refresh.take() else {
+        let Some(Refresh { mut reported, distrusted, mut failure, compared, .. }) =
+            self.pending_refresh.take()
+        else {
             return SentinelOutcome::Nothing;
         };
+        if HAS_REPORTS && let Some(compared) = compared {
+            if let Err(error) = compare(&self.hosts, &compared, self.min_others) {
+                return SentinelOutcome::Failed(error);
+            }
+            reported.extend(compared.into_iter().filter_map(|(_, answer)| answer.ok()));
+        }
         let silent = || Error::unavailable("no Sentinel answered in time");
         // A Sentinel that has lost one of two groups must not lead a new client to the other one.
         if let Some(several) =
@@ -190,8 +267,23 @@ impl Sentinels {
         {
             return SentinelOutcome::Failed(several);
         }
-        if reported.iter().any(|other| other.group != reported[0].group) {
-            return SentinelOutcome::Failed(several_groups(&group_names(&reported)));
+        let all: Vec<Primary> =
+            reported.iter().chain(distrusted.iter().map(|(_, primary)| primary)).cloned().collect();
+        if all.iter().any(|other| other.group != all[0].group) {
+            return SentinelOutcome::Failed(several_groups(&group_names(&all)));
+        }
+        if let Some((host, primary)) = distrusted.first()
+            && let Err(distrust) = primary.check_trust(host, self.min_others)
+        {
+            log!(debug, "{distrust}");
+            // The distrust says more than the error that another Sentinel is unreachable.
+            failure = failure.filter(|error| !error.is_retryable()).or(Some(distrust));
+            let has_majority =
+                self.known.choose(&reported).is_some_and(|(_, agree)| agree > self.hosts.len() / 2);
+            // A Sentinel announces no primary when it finds the others, so it has to be asked.
+            if !has_majority && (self.known.primary.is_some() || !reported.is_empty()) {
+                self.refresh_at = self.refresh_at.min(now + RECHECK_PAUSE);
+            }
         }
         let moved = match (self.known.choose(&reported), &self.known.primary) {
             (Some((chosen, agree)), _) => {
@@ -207,7 +299,7 @@ impl Sentinels {
                     && self.known.learn(Primary { down_after_ms, ..chosen.clone() }, now)
             }
             (None, Some(_)) if failure.as_ref().is_none_or(Error::is_retryable) => {
-                log!(debug, "no Sentinel names a primary, so the last known one is used");
+                log!(debug, "no trusted Sentinel names a primary, so the last known one is used");
                 false
             }
             (None, _) => return SentinelOutcome::Failed(failure.unwrap_or_else(silent)),
@@ -240,7 +332,7 @@ impl Sentinels {
         self.refresh_at = self.refresh_at.min(*warning_at);
     }
 
-    /// Restores missing subscriptions, and begins or finishes a refresh that is due.
+    /// Restores missing subscriptions, and begins, continues or finishes a refresh that is due.
     pub(super) fn wake(&mut self, discovery: &mut Discovery, now: Moment) -> SentinelOutcome {
         let (due, rest) =
             std::mem::take(&mut self.unsubscribed).into_iter().partition(|(_, at)| *at <= now);
@@ -252,17 +344,22 @@ impl Sentinels {
         if self.refresh_at <= now {
             self.refresh(discovery, now + REFRESH_TIMEOUT, now);
         }
-        match &self.pending_refresh {
-            Some(pending_refresh) if pending_refresh.until <= now => self.finish_refresh(now),
-            _ => SentinelOutcome::Nothing,
+        let Some(Refresh { until, repeats, .. }) = &mut self.pending_refresh else {
+            return SentinelOutcome::Nothing;
+        };
+        if *until <= now {
+            return self.finish_refresh(now);
         }
+        for (host, _) in repeats.extract_if(.., |(_, at)| *at <= now) {
+            discovery.start(Query::Primary, host, *until, now);
+        }
+        SentinelOutcome::Nothing
     }
 
     pub(super) fn next(&self) -> Moment {
-        let pending_refresh = self
-            .pending_refresh
-            .as_ref()
-            .map_or(self.refresh_at, |pending_refresh| pending_refresh.until);
+        let pending_refresh = self.pending_refresh.as_ref().map_or(self.refresh_at, |refresh| {
+            refresh.repeats.iter().map(|(_, at)| *at).fold(refresh.until, Moment::min)
+        });
         self.unsubscribed.iter().map(|(_, at)| *at).fold(pending_refresh, Moment::min)
     }
 }
