@@ -51,6 +51,16 @@ def fencelock(*words: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run([PROGRAM, *words], capture_output=True, text=True, timeout=HANG_LIMIT)
 
 
+def doctor_errors(done: subprocess.CompletedProcess[str]) -> list[str]:
+    """The errors that `doctor` has printed, except for what is unsafe about every test server.
+
+    PostgreSQL runs without `fsync` for speed, and Debian's ZooKeeper is older than 3.9.4.
+    """
+    errors = [line for line in done.stdout.splitlines() if line.startswith("error ")]
+    assert done.returncode == bool(errors), done.stdout + done.stderr
+    return [line for line in errors if "fsync is off" not in line and "which is unsafe" not in line]
+
+
 def holders(name: str) -> list[Any]:
     # `show` waits for a run that is creating the store, which syncs the disk several times.
     shown = fencelock("show", name, "--json", "--server-timeout", f"{HANG_LIMIT:.0f}s")

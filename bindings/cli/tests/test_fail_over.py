@@ -23,11 +23,11 @@ def ports(text: str) -> list[str]:
 
 
 def finding(url: str, *options: str) -> str:
-    """Returns the only finding about fail-overs, which is never an error."""
+    """Returns the finding that compares a fail-over with the TTL, which is never an error."""
     done = fencelock("doctor", "--json", "--url", url, *options)
     assert done.returncode == 0, done.stdout + done.stderr
     findings = [json.loads(line) for line in done.stdout.splitlines()]
-    (found,) = [found for found in findings if "fail-over" in found["what"]]
+    (found,) = [found for found in findings if "a lease with a TTL" in found["what"]]
     return "{level}: {what}; {remedy}".format(**found)
 
 

@@ -41,12 +41,12 @@ def test_a_timeout_names_the_holder(start: Start) -> None:
     eventually(lambda: "held by host-7 for " in fencelock(*wait).stderr, "the holder is named")
 
 
-def test_doctor_recommends_a_recovery_pause_and_names_its_price() -> None:
+def test_doctor_names_the_price_of_a_chosen_recovery_pause() -> None:
     with server() as url:
         without = fencelock("doctor", "--url", url).stdout
         paused = fencelock("doctor", "--url", f"{url}?recovery_pause=30s").stdout
         short = fencelock("doctor", "--url", f"{url}?recovery_pause=30s", "--ttl", "1m")
     assert "--ttl is longer than recovery_pause" in short.stdout
     assert "a recovery pause begins" in short.stderr
-    assert "?recovery_pause=" in without and "no lock is granted" in without
-    assert "forgets locks" not in paused and "no lock is granted for 30 s" in paused
+    assert "recovery_pause" not in without
+    assert "no lock is granted for 30 s" in paused

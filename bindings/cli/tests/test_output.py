@@ -170,7 +170,7 @@ def remedies(url: str) -> list[str]:
 
 @pytest.mark.ci
 def test_the_remedies_of_doctor_can_be_run(redis: Callable[..., str]) -> None:
-    url = redis("--maxmemory", "50mb", "--maxmemory-policy", "volatile-lru")
+    url = redis("--maxmemory", "50mb", "--maxmemory-policy", "allkeys-lru")
     commands = [line for line in remedies(url) if line.startswith("redis-cli")]
     assert len(commands) == 2
     for command in commands:

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import pytest
 from metrics import server
 from screen import Screen
-from shell import HANG_LIMIT, PROGRAM, SHORT_WAIT, Terminal, fencelock
+from shell import HANG_LIMIT, PROGRAM, SHORT_WAIT, Terminal, doctor_errors, fencelock
 
 pytestmark = pytest.mark.ci
 
@@ -45,17 +45,19 @@ def test_a_role_locks_when_the_advised_sql_has_run(
     assert "fencelock postgres-schema --grant ROLE" in refused.stderr
     psql(url, fencelock("postgres-schema", "--grant", role).stdout)
     assert fencelock("run", "a", "--", "sh", "-c", checked).returncode == 0
-    assert fencelock("doctor").returncode == 0
+    assert not doctor_errors(fencelock("doctor"))
 
 
 @pytest.mark.parametrize("url", ["postgres", "pgbouncer"], indirect=True)
 def test_the_doctor_names_the_server_and_a_pooler(url: str, request: pytest.FixtureRequest) -> None:
     psql(url, "CREATE PUBLICATION everything FOR ALL TABLES")
     done = fencelock("doctor", "--json", "--url", url)
-    said = "\n".join(json.loads(line)["what"] for line in done.stdout.splitlines())
-    assert done.returncode == 0
+    findings = [json.loads(line) for line in done.stdout.splitlines()]
+    said = "\n".join(found["what"] for found in findings)
+    (error,) = [found["what"] for found in findings if found["level"] == "error"]
+    assert done.returncode == 1
     assert "is a PostgreSQL 1" in said
-    assert "fsync is off" in said
+    assert "fsync is off" in error
     assert "a publication has the tables" in said
     assert ("a pooler passes no messages" in said) == ("pgbouncer" in request.node.name)
 
@@ -93,7 +95,8 @@ def as_app(url: str) -> str:
 def outputs(url: str, name: str = "a") -> list[str]:
     """Returns the outputs of `show`, `ls` and `doctor`."""
     runs = [fencelock(*words, "--url", url) for words in (["show", name], ["ls"], ["doctor"])]
-    assert [run.returncode for run in runs] == [0, 0, 0], runs
+    assert [run.returncode for run in runs[:2]] == [0, 0], runs
+    assert not doctor_errors(runs[2])
     return [run.stdout + run.stderr for run in runs]
 
 
@@ -185,5 +188,4 @@ def test_the_doctor_names_a_missing_part_and_repairs_nothing(url: str) -> None:
     psql(url, "ALTER TABLE fencelock.lock DROP CONSTRAINT lock_pkey; DROP FUNCTION fencelock.tidy")
     for _ in range(2):
         done = fencelock("doctor", "--url", url)
-        assert done.returncode == 1
-        assert "lacks the index lock_pkey, the function tidy" in done.stdout
+        assert "lacks the index lock_pkey, the function tidy" in "".join(doctor_errors(done))

@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 import pytest
 from metrics import server
 from screen import Screen
-from shell import HANG_LIMIT, PROGRAM, Terminal, eventually, fencelock, holds
+from shell import HANG_LIMIT, PROGRAM, Terminal, doctor_errors, eventually, fencelock, holds
 
 
 @contextmanager
@@ -52,7 +52,8 @@ def take_a_lock(url: str, ttl: str = "30s") -> None:
 
 
 def look_once(url: str) -> None:
-    for words in (["doctor"], ["show", "a"], ["ls"]):
+    assert not doctor_errors(fencelock("doctor", "--url", url))
+    for words in (["show", "a"], ["ls"]):
         done = fencelock(*words, "--url", url)
         assert done.returncode == 0, done.stdout + done.stderr
 
@@ -213,10 +214,11 @@ def test_the_doctor_finds_a_role_that_may_not_lock(postgres: str) -> None:
     psql(postgres, "CREATE ROLE app LOGIN")
     as_app = f"postgres://app@127.0.0.1:{urlsplit(postgres).port}/postgres"
     grant = fencelock("postgres-schema", "--grant", "app").stdout
-    for sql, code in [("", 1), (grant, 0), ("REVOKE UPDATE ON fencelock.lock FROM app", 1)]:
+    for sql, count in [("", 1), (grant, 0), ("REVOKE UPDATE ON fencelock.lock FROM app", 1)]:
         psql(postgres, sql or "SELECT")
         done = fencelock("doctor", "--url", as_app)
-        assert (done.returncode, "--grant" in done.stdout) == (code, code == 1), done.stdout
+        assert len(doctor_errors(done)) == count, done.stdout
+        assert ("--grant" in done.stdout) == (count == 1), done.stdout
 
 
 @pytest.mark.ci

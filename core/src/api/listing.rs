@@ -79,8 +79,8 @@ impl Client {
         }
     }
 
-    /// Each server's response to `INFO`, for `fencelock doctor`; empty for a backend other than
-    /// Redis.
+    /// Each server's name and its report in the form of Redis's `INFO`, for `fencelock doctor`;
+    /// empty for a store without a server.
     ///
     /// # Errors
     ///

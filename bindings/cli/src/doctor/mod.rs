@@ -5,13 +5,18 @@ mod kubernetes;
 mod postgres;
 mod probe;
 mod redis;
+mod sentinels;
+mod zookeeper;
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
-use fencelock::{DEFAULT_TTL, Error, ErrorKind};
+use fencelock::blocking::Client;
+use fencelock::{ClientOptions, DEFAULT_TTL, Error, ErrorKind};
 use serde_json::json;
+use tracing::subscriber::NoSubscriber;
 
+use self::redis::Pause;
 use crate::Server;
 use crate::conditions::{ConditionWatcher, Info};
 use crate::duration::{self, format_duration, format_latency};
@@ -30,12 +35,12 @@ pub(crate) struct Doctor {
     /// Print JSON, for programs: one line for each finding
     #[arg(long)]
     json: bool,
-    /// Also take the lock fencelock-doctor, and measure it. This writes to the store as any client
-    /// does, and creates or migrates it
+    /// Also take the lock fencelock-doctor, check that it excludes other clients, and measure it.
+    /// This writes to the store as any client does, and creates or migrates it
     #[arg(long)]
     probe: bool,
     /// The TTL of your locks, to compare with the time that Sentinels or a cluster need for a
-    /// fail-over; by default that of the libraries, 10s
+    /// fail-over, or with the server's limit; by default that of the libraries, 10s
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     ttl: Option<Duration>,
     #[command(flatten)]
@@ -45,7 +50,9 @@ pub(crate) struct Doctor {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Level {
     Ok,
+    /// Locks exclude, as far as can be seen, but something is slow, fragile or hidden.
     Warning,
+    /// Locks don't work, or two clients can hold one. The command then exits with 1.
     Error,
 }
 
@@ -94,8 +101,11 @@ impl Doctor {
             client.server(),
             format_latency(begun.elapsed())
         ))];
+        let url = fencelock::resolve_url(self.server.url.as_deref())?;
         let is_postgres = client.server().starts_with("postgres:");
         let is_kubernetes = client.server().starts_with("kubernetes");
+        let is_zookeeper = client.server().starts_with("zookeeper");
+        let user_ttl = self.ttl.unwrap_or(DEFAULT_TTL);
         let pause = client.recovery_pause();
         let (mut ttl, mut has_store) = (pause.unwrap_or(DEFAULT_TTL).min(DEFAULT_TTL), true);
         findings.extend(check_pause(self.ttl, pause));
@@ -103,6 +113,8 @@ impl Doctor {
             let remedy = "check the URL; the first client creates the file";
             findings.push(warning(format!("{path} does not exist yet"), remedy));
             has_store = false;
+        } else if let Some(notice) = crate::store::describe_missing(&client.server()) {
+            findings.push(warning(notice, ""));
         }
         match client.server_info() {
             Ok(reports) => {
@@ -116,8 +128,10 @@ impl Doctor {
                         postgres::check_server(server, &info)
                     } else if is_kubernetes {
                         kubernetes::check_server(server, &info)
+                    } else if is_zookeeper {
+                        zookeeper::check_server(server, &info, user_ttl)
                     } else {
-                        redis::check_server(server, &info, pause)
+                        redis::check_server(server, &info, Pause::of(&url, pause))
                     });
                     findings.extend(check_clock(&info));
                     if is_postgres {
@@ -135,9 +149,12 @@ impl Doctor {
                     }
                 }
                 let reports: Vec<_> = reports.iter().map(|(_, info)| Info(info)).collect();
-                findings.extend(fail_over::check(&reports, self.ttl.unwrap_or(DEFAULT_TTL)));
+                findings.extend(fail_over::check(&reports, user_ttl));
+                if reports.iter().any(sentinels::are_used) {
+                    findings.push(sentinels::compare(&self.server, &url));
+                }
             }
-            Err(error) if is_postgres || is_kubernetes => {
+            Err(error) if is_postgres || is_kubernetes || is_zookeeper => {
                 findings.push(error_finding(error.to_string(), ""));
             }
             Err(error) => {
@@ -145,17 +162,12 @@ impl Doctor {
                 findings.push(redis::unreported(&error.to_string(), is_refused));
             }
         }
-        let measurements = if self.probe {
-            probe::probe(&client, ttl, is_postgres)
-        } else if !has_store {
-            Ok(Vec::new())
-        } else {
-            measure("a lock is inspected", || client.inspect(PROBE_LOCK).map(drop))
-                .map(|one| vec![one])
-        };
-        match measurements {
-            Ok(found) => findings.extend(found),
-            Err(error) => findings.push(error_finding(error.to_string(), "")),
+        if self.probe {
+            let rival = || further_client(&url, self.server.options());
+            findings.extend(probe::probe(&client, &rival, ttl));
+        } else if has_store {
+            let measured = measure("a lock is inspected", || client.inspect(PROBE_LOCK).map(drop));
+            findings.push(measured.unwrap_or_else(|error| error_finding(error.to_string(), "")));
         }
         self.report(&findings);
         Ok(u8::from(findings.iter().any(|finding| finding.level == Level::Error)))
@@ -172,6 +184,11 @@ impl Doctor {
             }
         }
     }
+}
+
+/// Creates a client that connects at its first use, without repeating the warnings about its URL.
+fn further_client(url: &str, options: ClientOptions) -> Result<Client, Error> {
+    tracing::subscriber::with_default(NoSubscriber::new(), || Client::lazy(url, options))
 }
 
 /// Runs an operation [`ROUNDS`] times, and reports the median and the slowest time.

@@ -25,6 +25,12 @@ pub(super) fn check_server(server: &str, info: &Info<'_>) -> Vec<Finding> {
         if text("encrypted") == "true" { "by" } else { "without" }
     ))];
     findings.extend(check_schema(info));
+    if text("fsync") == "off" {
+        findings.push(error_finding(
+            "fsync is off: after a power cut, two clients can hold one lock".to_owned(),
+            "ALTER SYSTEM SET fsync = on; SELECT pg_reload_conf();",
+        ));
+    }
     let (open, most) = (number("connections"), number("max_connections"));
     let queue = number("notify_queue_percent");
     let warnings = [
@@ -34,11 +40,6 @@ pub(super) fn check_server(server: &str, info: &Info<'_>) -> Vec<Finding> {
              release at its next renewal"
                 .to_owned(),
             WITHOUT_POOLER,
-        ),
-        (
-            text("fsync") == "off",
-            "fsync is off: after a power cut, two clients can hold one lock".to_owned(),
-            "ALTER SYSTEM SET fsync = on; SELECT pg_reload_conf();",
         ),
         (
             text("autovacuum") == "off",
@@ -135,7 +136,6 @@ mod tests {
         assert_eq!(warned(fine), 0);
         for (good, bad) in [
             ("push:true", "push:false"),
-            ("fsync:on", "fsync:off"),
             ("vacuum:on", "vacuum:off"),
             (":9", ":95"),
             ("percent:1", "percent:60"),

@@ -11,10 +11,28 @@ use crate::duration::format_setting;
 pub(super) const SUBSCRIBE: &str = "let this user subscribe to channels that begin with fl:c: (ACL \
     SETUSER … &fl:c:*), and connect without a proxy";
 
-/// The other remedy for a server without persistence, with its price.
-const RECOVERY_PAUSE: &str = "\nor, for leaders and long jobs, add ?recovery_pause=30s (your longest \
-    TTL) to the URL of all clients: holders then keep their leases, but no lock is granted for that \
-    time after each restart or fail-over";
+/// The recovery pause that the URL chooses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pause {
+    Default,
+    Off,
+    Chosen(Duration),
+}
+
+impl Pause {
+    /// `length` is the client's `recovery_pause`, which it lacks both by default and for a zero.
+    pub(super) fn of(url: &str, length: Option<Duration>) -> Self {
+        let query = url.split_once('?').unwrap_or_default().1;
+        let mut names = query.split('&').filter_map(|pair| Some(pair.split_once('=')?.0));
+        let is_pause =
+            |name: &str| name.replace(['_', '-'], "").eq_ignore_ascii_case("recoverypause");
+        match length {
+            Some(length) => Self::Chosen(length),
+            None if names.any(is_pause) => Self::Off,
+            None => Self::Default,
+        }
+    }
+}
 
 /// Returns the remedy that changes a setting: a command to paste, or advice if CONFIG is forbidden.
 fn config_remedy(info: &Info<'_>, name: &str, value: &str) -> String {
@@ -39,12 +57,11 @@ pub(super) fn unreported(error: &str, is_refused: bool) -> Finding {
     let allow = if is_refused { "allow INFO to this user (+info), or " } else { "" };
     warning(
         format!("the server does not report its configuration: {error}"),
-        format!("{allow}make sure that the server's maxmemory-policy is noeviction"),
+        format!("{allow}make sure that the server's maxmemory-policy is not allkeys-*"),
     )
 }
 
-/// `pause` is the URL's `recovery_pause`.
-pub(super) fn check_server(server: &str, info: &Info<'_>, pause: Option<Duration>) -> Vec<Finding> {
+pub(super) fn check_server(server: &str, info: &Info<'_>, pause: Pause) -> Vec<Finding> {
     let mut findings = Vec::new();
     // The other servers also report a version of Redis, which they imitate.
     let (name, version) = [("Valkey", "valkey_version"), ("Kvrocks", "kvrocks_version")]
@@ -84,52 +101,8 @@ pub(super) fn check_server(server: &str, info: &Info<'_>, pause: Option<Duration
             "if you use many names, set a shorter time in the URL: ?fence_retention=1h",
         ));
     }
-    findings.extend(check_durability(info, pause));
-    findings
-}
-
-/// Checks whether locks outlast a full memory, a restart and the loss of the server.
-fn check_durability(info: &Info<'_>, pause: Option<Duration>) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    let config = |name: &str, value: &str| config_remedy(info, name, value);
-    findings.push(match eviction(info.0) {
-        Eviction::Never => ok_finding("the server never evicts locks".to_owned()),
-        Eviction::Untold => warning(
-            "the server does not report whether it evicts keys when its memory is full: two \
-             clients could then hold one lock"
-                .to_owned(),
-            "set the database's eviction policy to noeviction, in the provider's console",
-        ),
-        Eviction::By(policy) => warning(
-            format!(
-                "the server evicts keys when its memory is full ({policy}), also locks: two \
-                 clients can then hold one lock"
-            ),
-            config("maxmemory-policy", "noeviction") + "\nor use another Redis for locks",
-        ),
-    });
-    if let Some(pause) = pause {
-        findings.push(ok_finding(format!(
-            "leases outlast a restart or a fail-over if all clients set recovery_pause; no lock is \
-             granted for {} after each",
-            format_setting(pause)
-        )));
-    } else if info.get("aof_enabled") == Some("1") {
-        findings.push(ok_finding("the server keeps locks when it restarts (AOF)".to_owned()));
-    } else if info.get("aof_enabled").is_none() {
-        findings.push(warning(
-            "the server does not report whether it keeps locks when it restarts".to_owned(),
-            "check the database's persistence in the provider's console".to_owned()
-                + RECOVERY_PAUSE,
-        ));
-    } else {
-        findings.push(warning(
-            "the server forgets locks when it restarts: holders are then notified, and only the \
-             fencing token rejects their late writes"
-                .to_owned(),
-            config("appendonly", "yes") + RECOVERY_PAUSE,
-        ));
-    }
+    findings.push(check_eviction(info));
+    findings.extend(check_restart(info, pause));
     match info.get("connected_slaves").and_then(|count| count.parse::<u32>().ok()) {
         Some(0) | None => {}
         Some(count) => findings.push(ok_finding(format!(
@@ -140,31 +113,118 @@ fn check_durability(info: &Info<'_>, pause: Option<Duration>) -> Vec<Finding> {
     findings
 }
 
+/// Checks whether locks outlast a full memory.
+fn check_eviction(info: &Info<'_>) -> Finding {
+    match eviction(info.0) {
+        Eviction::Never => ok_finding("the server never evicts locks".to_owned()),
+        Eviction::By(policy) if policy.starts_with("volatile-") => ok_finding(format!(
+            "leases and done markers outlast eviction by {policy}; only a drop-in's lock with a \
+             fixed expiry needs noeviction"
+        )),
+        Eviction::By(policy) => error_finding(
+            format!(
+                "the server evicts any key when its memory is full ({policy}), so two clients \
+                 could hold one lock; by default, clients refuse to acquire there"
+            ),
+            &(config_remedy(info, "maxmemory-policy", "noeviction")
+                + "\nor choose a volatile-* policy, or use another Redis for locks"),
+        ),
+        Eviction::Untold => warning(
+            "the server does not report its eviction policy: if that is allkeys-*, two clients can \
+             hold one lock"
+                .to_owned(),
+            "make sure that the policy is noeviction or volatile-*, in the provider's console",
+        ),
+    }
+}
+
+/// Checks whether locks outlast a restart.
+fn check_restart(info: &Info<'_>, pause: Pause) -> Vec<Finding> {
+    let aof = info.get("aof_enabled");
+    let turn_aof_on = config_remedy(info, "appendonly", "yes");
+    let restore_pause = "remove recovery_pause=0 from the URL of all clients";
+    let of_pause = match pause {
+        Pause::Default => ok_finding(
+            "after a restart or a fail-over, holders get a short head start to restore their leases"
+                .to_owned(),
+        ),
+        Pause::Chosen(length) => ok_finding(format!(
+            "leases outlast a restart or a fail-over if all clients set recovery_pause; no lock is \
+             granted for {} after each",
+            format_setting(length)
+        )),
+        Pause::Off if aof == Some("0") => {
+            let what = "the recovery pause is off, and the server forgets locks when it restarts: \
+                        two clients can then hold one lock";
+            return vec![error_finding(what.to_owned(), &format!("{restore_pause}, or\n{turn_aof_on}"))];
+        }
+        Pause::Off => warning(
+            "the recovery pause is off: if a restart or a fail-over loses the last writes, two \
+             clients can hold one lock"
+                .to_owned(),
+            restore_pause,
+        ),
+    };
+    let of_persistence = match aof {
+        Some("1") => ok_finding("the server keeps locks when it restarts (AOF)".to_owned()),
+        Some(_) => warning(
+            "when it restarts, the server forgets what no running client restores, such as a \
+             drop-in's lock with a fixed expiry, or the done marker of a process that has exited"
+                .to_owned(),
+            turn_aof_on,
+        ),
+        None => warning(
+            "the server does not report whether it keeps locks when it restarts".to_owned(),
+            "check the database's persistence in the provider's console",
+        ),
+    };
+    vec![of_pause, of_persistence]
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const SAFE: &str =
+        "redis_version:7.0.15\r\nmaxmemory:9\r\nmaxmemory_policy:noeviction\r\naof_enabled:1\r\n";
+
+    /// The levels of the findings that are not `Ok`, each of which must have a remedy.
+    fn problems(info: &str, pause: Pause) -> Vec<Level> {
+        let mut findings = check_server("x", &Info(info), pause);
+        findings.retain(|found| found.level != Level::Ok);
+        assert!(findings.iter().all(|found| !found.remedy.is_empty()), "{findings:?}");
+        findings.iter().map(|found| found.level).collect()
+    }
+
     #[test]
-    fn settings_that_may_lose_locks_get_a_warning_with_a_remedy() {
-        let warned = |info: &str| {
-            let findings = check_server("x", &Info(info), None);
-            findings
-                .iter()
-                .filter(|found| found.level == Level::Warning && !found.remedy.is_empty())
-                .count()
-        };
-        let safe = "redis_version:7.0.15\r\nmaxmemory:9\r\nmaxmemory_policy:noeviction\r\naof_enabled:1\r\n";
-        assert_eq!(warned(safe), 0);
-        assert_eq!(warned(&safe.replace("noeviction", "allkeys-lru")), 1);
-        assert_eq!(warned(&format!("{safe}keeps_names:true\r\n")), 1);
-        assert_eq!(warned(&safe.replace("maxmemory", "hidden")), 1);
-        assert_eq!(warned(&safe.replace("aof_enabled:1", "aof_enabled:0")), 1);
+    fn only_unsafe_settings_are_errors() {
+        for (safe, other, expected) in [
+            ("noeviction", "volatile-lru", None),
+            ("noeviction", "allkeys-lru", Some(Level::Error)),
+            ("9\r\nmaxmemory_policy:noeviction", "0\r\nmaxmemory_policy:allkeys-lru", None),
+            ("noeviction", "other", Some(Level::Error)),
+            ("maxmemory", "hidden", Some(Level::Warning)),
+            ("aof_enabled:1", "aof_enabled:0", Some(Level::Warning)),
+            ("redis_version", "keeps_names:true\r\nredis_version", Some(Level::Warning)),
+            ("redis_version", "garnet_version", Some(Level::Error)),
+        ] {
+            let found = problems(&SAFE.replace(safe, other), Pause::Default);
+            assert_eq!(found, Vec::from_iter(expected), "{other}");
+        }
+    }
+
+    #[test]
+    fn a_server_needs_the_pause_or_persistence() {
+        assert_eq!(Pause::of("redis://h?db=1", None), Pause::Default);
+        let off = Pause::of("redis://h?db=1&recoveryPause=0", None);
+        assert_eq!(problems(SAFE, off), [Level::Warning]);
+        assert_eq!(problems(&SAFE.replace("aof_enabled:1", "aof_enabled:0"), off), [Level::Error]);
     }
 
     #[test]
     fn kvrocks_is_not_called_redis() {
-        let findings =
-            check_server("x", &Info("kvrocks_version:2.14.0\r\nredis_version:4.0.0\r\n"), None);
+        let info = Info("kvrocks_version:2.14.0\r\nredis_version:4.0.0\r\n");
+        let findings = check_server("x", &info, Pause::Default);
         assert_eq!(findings[0].what, "x is a Kvrocks 2.14.0");
     }
 }

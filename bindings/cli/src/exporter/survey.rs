@@ -156,11 +156,10 @@ impl Surveyor {
     }
 
     fn may_evict(&self) -> Option<bool> {
-        if ["postgres:", "kubernetes"].iter().any(|scheme| self.client.server().starts_with(scheme))
-        {
+        if !self.client.server().starts_with("redis") {
             return Some(false);
         }
-        // Locks need no INFO, and some hosted servers lack it. Other backends give an empty list.
+        // Locks need no INFO, and some hosted servers lack it.
         let reports = self.client.server_info().ok()?;
         let mut verdict = Some(false);
         for (_, info) in &reports {

@@ -21,6 +21,7 @@ mod names;
 pub(crate) mod protocol;
 mod queue;
 mod quota;
+mod report;
 mod reservations;
 mod session;
 mod sessions;
@@ -160,7 +161,9 @@ impl EnsembleClient {
                 self.drain().await;
                 Ok(Response::Done)
             }
-            Request::Info => Ok(Response::Info(Vec::new())),
+            // Only the command reads the reports, so they stay out of the WebAssembly module.
+            Request::Info if cfg!(target_family = "wasm") => Ok(Response::Info(Vec::new())),
+            Request::Info => Ok(Response::Info(report::reports(&self.ensemble, deadline).await)),
             Request::LetLapse { .. } => Ok(Response::Done),
             Request::FenceRefresh { .. } => Ok(Response::FenceRefresh(None)),
             Request::Expire(_) => Err(needs_redis("an expiry that the server owns")),
