@@ -391,6 +391,25 @@ public:
       return fencelock_client_options_set_response_timeout_ms(handle(), detail::ms(time), error);
     });
   }
+  /// How long Redis grants no lock after a restart or a fail-over, so that holders can restore
+  /// their leases: 1 s to 1 h, or zero for no pause. No TTL may be longer. Connecting fails for any
+  /// other value, if the URL's `recovery_pause` differs, and for a pause on another store.
+  /// Default: about 1 s, which limits no TTL.
+  ClientOptions &recovery_pause(std::chrono::milliseconds time) {
+    if (time.count() < 0)
+      throw error(FENCELOCK_INVALID_ARGUMENT, "recovery_pause is negative");
+    return set([&](auto error) {
+      return fencelock_client_options_set_recovery_pause_ms(handle(), detail::ms(time), error);
+    });
+  }
+  /// Whether to take locks on a Redis that reports that it can't keep them, such as one with the
+  /// eviction policy `allkeys-lru`. Two clients can then hold one lock. Default false: each acquire
+  /// on such a server fails with `FENCELOCK_UNSUPPORTED`.
+  ClientOptions &danger_accept_unsafe_server(bool accept) {
+    return set([&](auto error) {
+      return fencelock_client_options_set_danger_accept_unsafe_server(handle(), accept, error);
+    });
+  }
   /// Whether the client connects at its first use. Default false.
   ClientOptions &lazy(bool lazy) {
     return set(

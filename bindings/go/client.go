@@ -53,6 +53,10 @@ func Connect(ctx context.Context, url string, options ...ClientOption) (*Client,
 			option.set(&clientOptions)
 		}
 	}
+	// The C library takes no negative time, and zero would turn the pause off.
+	if pause := clientOptions.RecoveryPause; pause != nil && *pause < 0 {
+		return nil, invalidArgument("RecoveryPause is negative; give your longest TTL, or 0 for no pause")
+	}
 	if err := applyTLSConfig(&clientOptions); err != nil {
 		return nil, err
 	}

@@ -117,6 +117,20 @@ func ResponseTimeout(limit time.Duration) ClientOption {
 	return ClientOption{func(o *engine.ClientOptions) { o.ResponseTimeout = &limit }}
 }
 
+// RecoveryPause is how long Redis grants no lock after a restart or a fail-over, so that holders can restore their
+// leases: 1 s to 1 h, or 0 for no pause. No TTL may be longer. [Connect] fails with [ErrInvalidArgument] for any other
+// value, if the URL's recovery_pause differs, and for a pause on another store. Default: about 1 s, which limits no TTL.
+func RecoveryPause(pause time.Duration) ClientOption {
+	return ClientOption{func(o *engine.ClientOptions) { o.RecoveryPause = &pause }}
+}
+
+// DangerAcceptUnsafeServer takes locks on a Redis that reports that it can't keep them, such as one with the eviction
+// policy allkeys-lru. Two clients can then hold one lock. Without it, each acquire on such a server fails with
+// [ErrUnsupported].
+func DangerAcceptUnsafeServer() ClientOption {
+	return ClientOption{func(o *engine.ClientOptions) { o.AcceptUnsafeServer = true }}
+}
+
 // Lazy makes the client connect at the first use of a lock. [Connect] then only checks URL and options.
 func Lazy() ClientOption {
 	return ClientOption{func(o *engine.ClientOptions) { o.IsLazy = true }}

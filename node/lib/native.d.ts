@@ -248,6 +248,10 @@ export interface ConnectParts {
   connectTimeout?: number
   /** How long a response may take, in ms. */
   responseTimeout?: number
+  /** How long Redis grants no lock after a restart or a fail-over, in ms; 0 for no pause. */
+  recoveryPause?: number
+  /** Whether to take locks on a Redis that reports that it can't keep them. */
+  dangerAcceptUnsafeServer?: boolean
   /** The CAs to trust. */
   tlsCa?: string | Uint8Array
   /** The client certificate. */

@@ -20,6 +20,10 @@ pub struct ConnectParts {
     pub connect_timeout: Option<f64>,
     /// How long a response may take, in ms.
     pub response_timeout: Option<f64>,
+    /// How long Redis grants no lock after a restart or a fail-over, in ms; 0 for no pause.
+    pub recovery_pause: Option<f64>,
+    /// Whether to take locks on a Redis that reports that it can't keep them.
+    pub danger_accept_unsafe_server: Option<bool>,
     /// The CAs to trust.
     pub tls_ca: Option<Either<String, Uint8Array>>,
     /// The client certificate.
@@ -78,6 +82,12 @@ pub(crate) fn client_options(port: &Port, parts: ConnectParts) -> Result<ClientO
     }
     if let Some(ms) = parts.response_timeout {
         options = options.response_timeout(millis(ms));
+    }
+    if let Some(ms) = parts.recovery_pause {
+        options = options.recovery_pause(millis(ms));
+    }
+    if let Some(accept) = parts.danger_accept_unsafe_server {
+        options = options.danger_accept_unsafe_server(accept);
     }
     if let Some(ca) = parts.tls_ca {
         options = options.tls_ca(pem(ca));

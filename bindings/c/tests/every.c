@@ -183,6 +183,8 @@ CALL(client_options_set_tls_key_pem, handle, "x", 1, where)
 CALL(client_options_set_tls_server_name, handle, "x", where)
 CALL(client_options_set_tls_min_version, handle, "1.3", where)
 CALL(client_options_set_danger_accept_invalid_certs, handle, 0, where)
+CALL(client_options_set_danger_accept_unsafe_server, handle, 0, where)
+CALL(client_options_set_recovery_pause_ms, handle, 0, where)
 CALL(client_options_set_lazy, handle, 0, where)
 CALL(client_options_set_cancel, handle, NULL, where)
 CALL(client_options_free, handle)
@@ -344,6 +346,8 @@ static const struct export EXPORTS[] = {
     EXPORT(client_options_set_tls_server_name, CLIENT_OPTIONS, 0),
     EXPORT(client_options_set_tls_min_version, CLIENT_OPTIONS, 0),
     EXPORT(client_options_set_danger_accept_invalid_certs, CLIENT_OPTIONS, 0),
+    EXPORT(client_options_set_danger_accept_unsafe_server, CLIENT_OPTIONS, 0),
+    EXPORT(client_options_set_recovery_pause_ms, CLIENT_OPTIONS, 0),
     EXPORT(client_options_set_lazy, CLIENT_OPTIONS, 0),
     EXPORT(client_options_set_cancel, CLIENT_OPTIONS, 0),
     EXPORT(client_options_free, CLIENT_OPTIONS, 1),

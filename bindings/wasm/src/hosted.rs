@@ -27,7 +27,7 @@ pub(crate) struct HostedClient {
 
 impl HostedClient {
     pub(crate) fn new(number: u32, description: &[u8], now: Moment) -> Result<Self> {
-        let mut input = Input::new(description, 15);
+        let mut input = Input::new(description, 17);
         let mut options = ClientOptions::new();
         if let Some(time) = input.time(0) {
             options = options.connect_timeout(time);
@@ -40,6 +40,12 @@ impl HostedClient {
         }
         if input.flag(14) == Some(true) {
             options = options.credentials_from_host();
+        }
+        if let Some(time) = input.time(15) {
+            options = options.recovery_pause(time);
+        }
+        if let Some(accept) = input.flag(16) {
+            options = options.danger_accept_unsafe_server(accept);
         }
         let (url, variable) = (input.text(3), input.text(4));
         if let Some(prefix) = input.text(5) {

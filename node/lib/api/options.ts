@@ -19,6 +19,17 @@ export interface ConnectOptions {
     /** How many ms the server may take to respond. Default 5000. */
     responseTimeout?: number | undefined;
     /**
+     * For how many ms Redis grants no lock after a restart or a fail-over, so that holders can restore their leases: 1000 to
+     * 3,600,000, or 0 for no pause. No TTL may be longer. `connect` fails with `InvalidArgumentError` for any other value, if the
+     * URL's `recovery_pause` differs, and for a pause on another store. Default: about 1 s, which limits no TTL.
+     */
+    recoveryPause?: number | undefined;
+    /**
+     * Whether to take locks on a Redis that reports that it can't keep them, such as one with the eviction policy `allkeys-lru`.
+     * Two clients can then hold one lock. Default false: each acquire on such a server fails with `UnsupportedError`.
+     */
+    dangerAcceptUnsafeServer?: boolean | undefined;
+    /**
      * The CA certificates to trust instead of the system's: a file's path, or PEM. TLS options need a `rediss://`,
      * `postgres://`, `kubernetes://` or `zookeeper+tls://` URL, and are refused with others. The URL can also have
      * each of them (as `tls_ca` and so on).
@@ -196,6 +207,8 @@ const CONNECT_VALIDATORS: Record<keyof ConnectOptions, OptionValidator> = {
     connectTimeout: checkMs,
     prefix: checkText,
     responseTimeout: checkMs,
+    recoveryPause: checkMs,
+    dangerAcceptUnsafeServer: checkBoolean,
     tlsCa: checkPem,
     tlsCert: checkPem,
     tlsKey: checkPem,

@@ -151,6 +151,8 @@ export class Session implements EventSink {
                 ...pems.map((pem) => (typeof pem === "string" ? undefined : pem)),
                 ...pems.map((pem) => (typeof pem === "string" ? pem : undefined)),
                 Number(parts.credentials !== undefined),
+                parts.recoveryPause,
+                Number(parts.dangerAcceptUnsafeServer === true),
             ]);
             const at = wasm.client(length, now);
             return instance.isFailure(at) ? instance.readFailure(at) : JSON.parse(instance.recordText(at));

@@ -147,6 +147,8 @@ type ClientOptions struct {
 	URL                             string
 	Prefix                          *string
 	ConnectTimeout, ResponseTimeout *time.Duration
+	RecoveryPause                   *time.Duration
+	AcceptUnsafeServer              bool
 	IsLazy                          bool
 	TLSCA, TLSCert, TLSKey          *string
 	TLSServerName, TLSMinVersion    *string

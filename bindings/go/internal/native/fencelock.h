@@ -799,6 +799,29 @@ int32_t fencelock_client_options_set_response_timeout_ms(fencelock_client_option
                                                          fencelock_error **error);
 
 /**
+ * Sets how long Redis grants no lock after a restart or a fail-over, so that holders can restore
+ * their leases, in ms: 1,000 to 3,600,000, or 0 for no pause. No TTL may be longer. Connecting
+ * fails for any other value, if the URL's `recovery_pause` differs, and for a pause on another
+ * store. Default: about 1 s, which limits no TTL. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_client_options_set_recovery_pause_ms(fencelock_client_options *options,
+                                                       uint64_t pause_ms,
+                                                       fencelock_error **error);
+
+/**
+ * A non-zero value takes locks on a Redis that reports that it can't keep them, such as one with
+ * the eviction policy `allkeys-lru`. Two clients can then hold one lock. Default 0: each acquire
+ * on such a server fails with `FENCELOCK_UNSUPPORTED`. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_client_options_set_danger_accept_unsafe_server(fencelock_client_options *options,
+                                                                 int32_t accept,
+                                                                 fencelock_error **error);
+
+/**
  * Sets the CA certificates to trust instead of the system's. `path` ends in NUL, and names a PEM
  * file that is read when connecting. Options that begin with `set_tls_` need a `rediss://`,
  * `postgres://`, `kubernetes://` or `zookeeper+tls://` URL, and are refused with others.

@@ -27,8 +27,10 @@
 #pragma weak fencelock_client_options_set_connect_timeout_ms
 #pragma weak fencelock_client_options_set_credentials
 #pragma weak fencelock_client_options_set_danger_accept_invalid_certs
+#pragma weak fencelock_client_options_set_danger_accept_unsafe_server
 #pragma weak fencelock_client_options_set_lazy
 #pragma weak fencelock_client_options_set_prefix
+#pragma weak fencelock_client_options_set_recovery_pause_ms
 #pragma weak fencelock_client_options_set_response_timeout_ms
 #pragma weak fencelock_client_options_set_tls_ca_pem
 #pragma weak fencelock_client_options_set_tls_cert_pem
@@ -163,7 +165,7 @@ static inline int32_t fencelock_go_is_server_full(const fencelock_error *error) 
 static inline int32_t fencelock_go_is_linked(void) {
 #ifndef FENCELOCK_REQUIRED
   // An older library has the same version of the ABI, but lacks the newest function.
-  if (!fencelock_abi_version || !fencelock_lease_join)
+  if (!fencelock_abi_version || !fencelock_client_options_set_recovery_pause_ms)
     return 0;
 #endif
   return fencelock_abi_version() == FENCELOCK_ABI_VERSION;

@@ -42,6 +42,12 @@ func setClientOptions(to *C.fencelock_client_options, from *engine.ClientOptions
 	set(&s, from.ResponseTimeout, func(limit time.Duration, e **C.fencelock_error) C.int32_t {
 		return C.fencelock_client_options_set_response_timeout_ms(to, millis(limit), e)
 	})
+	set(&s, from.RecoveryPause, func(pause time.Duration, e **C.fencelock_error) C.int32_t {
+		return C.fencelock_client_options_set_recovery_pause_ms(to, millis(pause), e)
+	})
+	set(&s, &from.AcceptUnsafeServer, func(is bool, e **C.fencelock_error) C.int32_t {
+		return C.fencelock_client_options_set_danger_accept_unsafe_server(to, cBool(is), e)
+	})
 	set(&s, &from.IsLazy, func(is bool, e **C.fencelock_error) C.int32_t {
 		return C.fencelock_client_options_set_lazy(to, cBool(is), e)
 	})

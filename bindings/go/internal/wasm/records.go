@@ -240,6 +240,8 @@ func (s *session) putClient(options *engine.ClientOptions) int32 {
 		d.addText(pem)
 	}
 	d.numbers = append(d.numbers, boolToFloat(options.Login != nil))
+	addNumber(&d, options.RecoveryPause, millis)
+	d.numbers = append(d.numbers, boolToFloat(options.AcceptUnsafeServer))
 	return s.writeBuiltInput(&d)
 }
 
