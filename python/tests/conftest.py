@@ -18,6 +18,7 @@ from collections.abc import Callable, Coroutine, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from importlib.util import find_spec
+from itertools import pairwise
 from pathlib import Path
 from typing import Any, cast
 
@@ -69,6 +70,9 @@ if wine.PORT is None and not shutil.which("redis-server"):
     if not shutil.which(os.environ.get("FENCELOCK_REDIS_SERVER") or "valkey-server"):
         sys.exit("install redis-server or valkey-server, or name one in FENCELOCK_REDIS_SERVER")
     os.environ["PATH"] += f"{os.pathsep}{Path(__file__).parents[2]}/conformance/testserver/valkey"
+
+PAUSE_SCRIPT = Path(__file__).parents[2] / "core/src/protocol/redis/lua/pause.lua"
+"""The script that a server has once its first recovery pause is over."""
 
 NEED_OTHER_LIBRARIES = [
     "test_adoption.py",
@@ -145,6 +149,7 @@ class Server:
         self.args = args
         self.port = reserve_port()
         self.start()
+        self.skip_first_pause()
 
     @property
     def url(self) -> str:
@@ -160,6 +165,12 @@ class Server:
         else:
             self.process = cast("subprocess.Popen[bytes]", wine.Remote(options))
         eventually(self.answers, "the server's first answer")
+
+    def skip_first_pause(self) -> None:
+        """Makes clients take the server for one whose first recovery pause is over."""
+        password = dict(pairwise(self.args)).get("--requirepass")
+        with redis.Redis("127.0.0.1", self.port, password=password) as raw:
+            raw.script_load(PAUSE_SCRIPT.read_bytes())
 
     def answers(self) -> bool:
         assert self.process.poll() is None, "the server ended"

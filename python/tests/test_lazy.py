@@ -20,6 +20,7 @@ def test_a_lazy_client_needs_a_server_only_when_it_is_used(own_server: Server) -
     with pytest.raises(fencelock.UnavailableError):
         lock.acquire(timeout=0.5)
     own_server.start()
+    own_server.skip_first_pause()
     with lock.acquire(timeout=HANG_LIMIT) as lease:
         assert lease.is_held()
     client.close()
@@ -35,6 +36,7 @@ def test_a_lazy_client_of_asyncio_is_made_without_an_event_loop(own_server: Serv
         with pytest.raises(fencelock.UnavailableError):
             await client.lock("x").acquire(timeout=0.5)
         own_server.start()
+        own_server.skip_first_pause()
         async with client, client.lock("x") as lease:
             assert lease.is_held()
 

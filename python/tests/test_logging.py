@@ -114,9 +114,9 @@ def test_a_failed_callback_is_logged_with_its_lock(
 def test_a_server_that_may_evict_locks_is_a_warning(own_server: Server, records: Records) -> None:
     with redis.Redis(port=own_server.port) as raw:
         raw.config_set("maxmemory", "100mb")
-        raw.config_set("maxmemory-policy", "volatile-lru")
+        raw.config_set("maxmemory-policy", "allkeys-lru")
     with fencelock.connect(own_server.url):
-        record = records.wait_for("volatile-lru")
+        record = records.wait_for("allkeys-lru")
     assert record.levelno == logging.WARNING
 
 
