@@ -165,6 +165,9 @@ class Sentinel(Server):
         self.process = subprocess.Popen(command, cwd=self.folder.name, stdout=subprocess.DEVNULL)
         eventually(self.answers, "the Sentinel's first answer")
 
+    def skip_first_pause(self) -> None:
+        """Does nothing, as a Sentinel has no scripts."""
+
 
 @pytest.mark.unix("a Sentinel, which is not started under wine")
 def test_sentinels_are_asked_for_the_primary(request: pytest.FixtureRequest) -> None:

@@ -27,6 +27,11 @@ fn connect(url: &str) -> Client {
     Client::connect_with(url, patient()).unwrap()
 }
 
+/// Connects a client that restores no lease, so that a loss shows when it has reached a new server.
+fn connect_without_pause(group: &TestGroup) -> Client {
+    connect(&format!("{}?recovery_pause=0", group.url()))
+}
+
 fn refused(url: &str) -> Error {
     let soon = ClientOptions::new().connect_timeout(FAILING_WAIT);
     Client::connect_with(url, soon).unwrap_err()
@@ -86,7 +91,7 @@ fn a_killed_primary_costs_no_lease_that_its_replica_has() {
 #[test]
 fn a_lease_missing_on_the_new_primary_is_lost_as_failed_over() {
     let group = steady_group(1);
-    let client = connect(&group.url());
+    let client = connect_without_pause(&group);
     drop(take(&client, "before"));
     group.await_replicas();
     group.cut_replicas_off();
@@ -270,7 +275,7 @@ fn reconfigure(group: &TestGroup, port: u16, meanwhile: impl FnOnce()) {
 #[test]
 fn a_client_follows_sentinels_that_are_reconfigured_after_a_fail_over() {
     let group = steady_group(1);
-    let client = connect(&group.url());
+    let client = connect_without_pause(&group);
     group.fail_over();
     let lease = take(&client, "a");
     // The old primary stays up, so only the Sentinels can make the client leave it.
@@ -288,7 +293,7 @@ fn a_client_follows_sentinels_that_are_reconfigured_after_a_fail_over() {
 #[test]
 fn a_client_stays_with_its_group_when_the_sentinels_watch_another() {
     let (group, other) = (steady_group(0), TestServer::start());
-    let client = connect(&group.url());
+    let client = connect_without_pause(&group);
     let (primary, lease) = (group.primary(), take(&client, "a"));
     reconfigure(&group, primary.port(), || {
         for sentinel in group.sentinels() {
