@@ -26,7 +26,10 @@ impl Client {
     /// Connects. A lazy client connects at its first use. `credentials` is the id of a function in
     /// `fencelock/_process/_credentials.py`.
     #[new]
-    #[pyo3(signature = (url, prefix, connect_timeout, response_timeout, tls, lazy, credentials=None, /))]
+    #[pyo3(signature = (
+        url, prefix, connect_timeout, response_timeout, tls, lazy, credentials=None,
+        recovery_pause=None, danger_accept_unsafe_server=false, /
+    ))]
     #[expect(clippy::too_many_arguments, reason = "each is an argument of Python's")]
     fn new(
         py: Python<'_>,
@@ -37,9 +40,15 @@ impl Client {
         tls: Option<TlsParts<'_>>,
         lazy: bool,
         credentials: Option<u64>,
+        recovery_pause: Option<f64>,
+        danger_accept_unsafe_server: bool,
     ) -> PyResult<Self> {
         let url = text(url)?;
-        let mut options = options(py, prefix, connect_timeout, response_timeout, tls)?;
+        let mut options = options(py, prefix, connect_timeout, response_timeout, tls)?
+            .danger_accept_unsafe_server(danger_accept_unsafe_server);
+        if let Some(time) = recovery_pause {
+            options = options.recovery_pause(from_seconds(py, time)?);
+        }
         if let Some(id) = credentials {
             options = options.credentials(move || crate::credentials::fetch(id));
         }

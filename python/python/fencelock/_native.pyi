@@ -74,6 +74,8 @@ class Client:
         tls: _Tls | None,
         lazy: bool,
         credentials: int | None = None,
+        recovery_pause: float | None = None,
+        danger_accept_unsafe_server: bool = False,
         /,
     ) -> Client: ...
     @property

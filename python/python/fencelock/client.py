@@ -109,6 +109,8 @@ def connect(
     prefix: str | None = None,
     connect_timeout: Duration | None = None,
     response_timeout: Duration | None = None,
+    recovery_pause: Duration | None = None,
+    danger_accept_unsafe_server: bool = False,
     tls_ca: Pem | None = None,
     tls_cert: Pem | None = None,
     tls_key: Pem | None = None,
@@ -132,6 +134,13 @@ def connect(
             different prefixes don't exclude each other. Default none.
         connect_timeout: How many seconds connecting may take. Default 5.
         response_timeout: How many seconds a response may take. Default 5.
+        recovery_pause: For how many seconds Redis grants no lock after a restart or a fail-over,
+            so that holders can restore their leases: 1 to 3600, or 0 for no pause. No TTL may be
+            longer. It must agree with the URL's `recovery_pause`, and other stores accept only 0.
+            Default: about 1 s, which limits no TTL.
+        danger_accept_unsafe_server: Whether to take locks on a Redis that reports that it can't
+            keep them, such as one with the eviction policy `allkeys-lru`. Two clients can then hold
+            one lock. Default False: each acquire on such a server raises `UnsupportedError`.
         tls_ca: The CA certificates to trust instead of the system's: a file's path, or PEM as
             bytes. TLS options need a `rediss://`, `postgres://`, `kubernetes://` or
             `zookeeper+tls://` URL, and are refused with others. The URL can also have each of them,
@@ -190,6 +199,8 @@ def connect(
         lazy=lazy,
         credentials=credentials,
         provider=server.provider,
+        recovery_pause=recovery_pause,
+        danger_accept_unsafe_server=danger_accept_unsafe_server,
     )
     if not lazy:
         run_check(warn_of_other_keys(url, client, is_async=False))

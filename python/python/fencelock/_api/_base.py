@@ -78,6 +78,8 @@ class ClientBase(metaclass=_hints.HintedMeta):
         lazy: bool,
         credentials: CredentialsFunction | None = None,
         provider: Provider | None = None,
+        recovery_pause: Duration | None = None,
+        danger_accept_unsafe_server: bool = False,
     ) -> Self:
         if credentials is None and provider is not None:
             credentials = provider.function(has_loop=cls._is_async)
@@ -96,6 +98,8 @@ class ClientBase(metaclass=_hints.HintedMeta):
             tls,
             lazy or hub is not None,
             None if source is None else source.id,
+            optional_seconds(recovery_pause, "recovery_pause"),
+            _options.check_bool(danger_accept_unsafe_server, "danger_accept_unsafe_server"),
         )
         if hub is not None:
             hub.run(native.begin_connect)

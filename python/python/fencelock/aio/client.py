@@ -47,6 +47,8 @@ def connect(
     prefix: str | None = ...,
     connect_timeout: Duration | None = ...,
     response_timeout: Duration | None = ...,
+    recovery_pause: Duration | None = ...,
+    danger_accept_unsafe_server: bool = ...,
     tls_ca: Pem | None = ...,
     tls_cert: Pem | None = ...,
     tls_key: Pem | None = ...,
@@ -65,6 +67,8 @@ def connect(
     prefix: str | None = ...,
     connect_timeout: Duration | None = ...,
     response_timeout: Duration | None = ...,
+    recovery_pause: Duration | None = ...,
+    danger_accept_unsafe_server: bool = ...,
     tls_ca: Pem | None = ...,
     tls_cert: Pem | None = ...,
     tls_key: Pem | None = ...,
@@ -82,6 +86,8 @@ def connect(
     prefix: str | None = None,
     connect_timeout: Duration | None = None,
     response_timeout: Duration | None = None,
+    recovery_pause: Duration | None = None,
+    danger_accept_unsafe_server: bool = False,
     tls_ca: Pem | None = None,
     tls_cert: Pem | None = None,
     tls_key: Pem | None = None,
@@ -128,6 +134,8 @@ def connect(
         lazy=True,
         credentials=credentials,
         provider=server.provider,
+        recovery_pause=recovery_pause,
+        danger_accept_unsafe_server=danger_accept_unsafe_server,
     )
     return client if check_bool(lazy, "lazy") else Entering(_connect(client, url))
 

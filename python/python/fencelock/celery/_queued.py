@@ -12,6 +12,7 @@ from fencelock._redis._clients import Server, is_fake
 from fencelock.celery import LockedTask, WhenLocked
 from fencelock.client import Client
 from fencelock.errors import InvalidArgumentError
+from fencelock.lock import Lock
 
 
 class QueuedTask(LockedTask):
@@ -29,6 +30,13 @@ class QueuedTask(LockedTask):
         super().__init__(*args, **kwargs)
         if self.when_locked == "retry":
             self._reject('a retry would count as a duplicate; set when_locked to "wait" or "skip"')
+
+    def lock_for(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Lock:
+        """Returns the lock for a call. Like the other library, it accepts an evicting server."""
+        lock = super().lock_for(args, kwargs)
+        # The 0 is `outage`, by which the engine knows a drop-in's lock.
+        lock._native = lock._native.for_drop_in(None, None, 0, None)
+        return lock
 
     def _takes_lock(self) -> bool:
         # The libraries take no lock in a direct call. Eager tasks are mostly tests, in which the
