@@ -49,6 +49,7 @@ func init() {
 	dropin.PollInterval = func(interval time.Duration) any {
 		return LockOption{named: engine.TimeOption("poll_interval", interval)}
 	}
+	dropin.FullFirstAttempt = func() any { return LockOption{named: engine.TimeOption("outage", 0)} }
 	dropin.Invalid = invalidArgument
 	dropin.IsOfFullServer = func(err error) bool {
 		var ours *Error

@@ -16,6 +16,7 @@ import (
 
 	fencelock "github.com/fencelock/fencelock/bindings/go"
 	"github.com/fencelock/fencelock/bindings/go/goredisfencelock"
+	"github.com/fencelock/fencelock/bindings/go/internal/dropin"
 	"github.com/go-co-op/gocron/v2"
 	"github.com/redis/go-redis/v9"
 )
@@ -97,10 +98,12 @@ func (r jobLock) Unlock(ctx context.Context) error {
 	return nil
 }
 
-// tryLock is [fencelock.Client.TryLock], but fails with ErrElsewhere if the lock is taken.
+// tryLock is [fencelock.Client.TryLock], but fails with ErrElsewhere if the lock is taken. Like gocron-redis-lock, it
+// accepts a server that may evict the lock.
 func tryLock(
 	ctx context.Context, client *fencelock.Client, name string, options ...fencelock.LockOption,
 ) (*fencelock.Lease, error) {
+	options = append([]fencelock.LockOption{dropin.FullFirstAttempt().(fencelock.LockOption)}, options...)
 	lease, acquired, err := client.TryLock(ctx, name, options...)
 	if err == nil && !acquired {
 		return nil, ErrElsewhere
