@@ -206,6 +206,13 @@ static void credentials_come_from_a_function() {
   CHECK(strstr(thrown([&] { fencelock::Client::connect(options); }).what(), "no vault"));
 }
 
+static void a_wrong_recovery_pause_is_named() {
+  fencelock::ClientOptions options;
+  CHECK(strstr(thrown([&] { options.recovery_pause(-1s); }).what(), "recovery_pause"));
+  options.danger_accept_unsafe_server(true).recovery_pause(5ms);
+  CHECK(strstr(thrown([&] { fencelock::Client::connect(options); }).what(), "recovery_pause"));
+}
+
 // Closed at the end of the process, and destroyed after that.
 static fencelock::Client for_ever;
 static fencelock::Lease held_for_ever;
@@ -225,6 +232,7 @@ int main() {
   a_watch_is_a_range(client);
   writes_are_fenced(client);
   credentials_come_from_a_function();
+  a_wrong_recovery_pause_is_named();
   fencelock::ClientOptions options;
   options.prefix("p:").connect_timeout(HANG_LIMIT).response_timeout(HANG_LIMIT).lazy(true);
   auto other = fencelock::Client::connect(getenv("FENCELOCK_URL"), options);

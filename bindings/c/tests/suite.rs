@@ -93,6 +93,13 @@ macro_rules! test_each_program {
         }
 
         #[test]
+        fn the_safety_options_reach_the_engine() {
+            let policy = ["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"];
+            let evicting = fencelock_testserver::TestServer::start_with(&policy);
+            program("safety", &[&evicting.url()]);
+        }
+
+        #[test]
         fn the_library_takes_and_raises_no_signal() {
             program("signals", &[]);
         }
