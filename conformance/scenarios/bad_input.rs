@@ -153,7 +153,7 @@ fn a_key_of_another_type_is_left_alone(stage: &Stage) {
     assert_error(&party.acquire("x").expect_error(), ErrorKind::Backend);
     assert_error(&party.acquire("x").attempt_error(), ErrorKind::Backend);
     assert_eq!(stage.redis::<Vec<String>>(&["LRANGE", "x", "0", "-1"]), ["mine"]);
-    assert_eq!(stage.redis::<u64>(&["DBSIZE"]), 1);
+    assert_eq!(stage.redis::<Vec<String>>(&["KEYS", "*x*"]), ["x"]);
 }
 
 fn invalid_names_are_rejected(stage: &Stage) {

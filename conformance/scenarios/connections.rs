@@ -113,7 +113,7 @@ fn sections_survive_repeated_script_flushes(stage: &Stage) {
 }
 
 fn a_waiter_survives_a_server_restart(stage: &Stage) {
-    let (a, b) = (stage.party(0), stage.party(1));
+    let [a, b] = [0, 1].map(|role| stage.party_at(role, &stage.server.url_without_pause()));
     let lease = a.acquire("x").lease();
     let waiting = b.acquire("x").start();
     stage.await_queue("x", 1);

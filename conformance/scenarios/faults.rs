@@ -108,7 +108,7 @@ fn the_servers_clock_steps_forward(stage: &Stage) {
 /// step back of the clock.
 fn a_released_name_is_forgotten(stage: &Stage) {
     let server = TestServer::start_with_clock();
-    let (first, second) = (stage.party_at(0, &server.url()), stage.party_at(1, &server.url()));
+    let [first, second] = [0, 1].map(|role| stage.party_at(role, &server.url_without_pause()));
     let lease = first.acquire("x").lease();
     lease.release().unwrap();
     server.set_clock(120_001);

@@ -26,7 +26,7 @@ fn await_lines(stage: &Stage, text: &str) -> Vec<String> {
 }
 
 fn an_outage_is_logged_once(stage: &Stage) {
-    let party = stage.party(0);
+    let party = stage.party_at(0, &stage.server.url_without_pause());
     stage.server.kill();
     for _ in 0..5 {
         assert_eq!(party.acquire("x").attempt_error().kind, "unavailable");

@@ -38,8 +38,15 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario::solo("a_lease_survives_a_short_server_pause", a_lease_survives_a_short_server_pause)
         .on(Backend::Redis),
     Scenario::pair(
-        "an_empty_restart_admits_the_waiter_and_loses_the_lease",
-        an_empty_restart_admits_the_waiter_and_loses_the_lease,
+        "a_lease_outlasts_a_restart_that_loses_it",
+        a_lease_outlasts_a_restart_that_loses_it,
+    )
+    .on(Backend::Redis),
+    Scenario::pair("a_lease_outlasts_its_eviction", a_lease_outlasts_its_eviction)
+        .on(Backend::Redis),
+    Scenario::solo(
+        "a_server_that_evicts_any_key_is_refused",
+        a_server_that_evicts_any_key_is_refused,
     )
     .on(Backend::Redis),
 ];
@@ -196,22 +203,44 @@ fn a_lease_survives_a_short_server_pause(stage: &Stage) {
     stage.assert_nothing_left("x");
 }
 
-fn an_empty_restart_admits_the_waiter_and_loses_the_lease(stage: &Stage) {
+/// The holder restores its lease in the recovery pause, and the waiter goes on waiting.
+fn a_lease_outlasts_a_restart_that_loses_it(stage: &Stage) {
     let (a, b) = (stage.party(0), stage.party(1));
+    stage.redis::<()>(&["SAVE"]);
     let lease = a.acquire("x").lease();
     let waiting = b.acquire("x").start();
     stage.await_queue("x", 1);
     // After this round trip, the waiter has read the reply that queued it. An acquire that never
     // got a reply may fail during the outage.
     b.inspect("x");
-    // The restarted server has forgotten the holder, which voids mutual exclusion.
-    stage.history.allow_overlap("x");
     stage.server.restart();
+    stage.await_queue("x", 1);
+    lease.renew().unwrap();
+    assert!(!waiting.is_finished());
+    lease.release().unwrap();
     let next = waiting.lease();
     assert!(next.fence > lease.fence);
-    assert_eq!(lease.lost().reason, "refused");
-    assert_lost(&lease, "refused");
-    assert!(next.is_held());
     next.release().unwrap();
+    stage.await_free("x");
+}
+
+fn a_lease_outlasts_its_eviction(stage: &Stage) {
+    stage.redis::<()>(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
+    stage.redis::<()>(&["CONFIG", "SET", "maxmemory", "1gb"]);
+    let (a, b) = (stage.party(0), stage.party(1));
+    let lease = a.acquire("x").lease();
+    stage.redis::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
+    eventually("the lock is evicted", || (!stage.redis::<bool>(&["EXISTS", "x"])).then_some(()));
+    stage.redis::<()>(&["CONFIG", "SET", "maxmemory", "1gb"]);
+    assert!(b.acquire("x").attempt().is_none());
+    lease.release().unwrap();
     stage.assert_nothing_left("x");
+}
+
+fn a_server_that_evicts_any_key_is_refused(stage: &Stage) {
+    stage.redis::<()>(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
+    stage.redis::<()>(&["CONFIG", "SET", "maxmemory", "1gb"]);
+    assert_eq!(stage.party(0).acquire("x").expect_error().kind, "unsupported");
+    let url = format!("{}?danger_accept_unsafe_server=true", stage.url());
+    stage.party_at(0, &url).acquire("x").lease().release().unwrap();
 }

@@ -183,10 +183,10 @@ fn short_timeouts_do_not_disturb_renewals(stage: &Stage) {
     lease.release().unwrap();
 }
 
-/// Others can acquire the lock after the restart, so the holder must learn of the loss at once, and
-/// not at its next renewal.
+/// Without a recovery pause, others can acquire the lock after the restart. So the holder must learn
+/// of the loss at once, and not at its next renewal.
 fn an_empty_restart_is_reported_promptly(stage: &Stage) {
-    let party = stage.party(0);
+    let party = stage.party_at(0, &stage.server.url_without_pause());
     let (renewed, unrenewed) = (party.acquire("x").lease(), party.acquire("y").unrenewed().lease());
     stage.history.allow_overlap("x");
     stage.history.allow_overlap("y");

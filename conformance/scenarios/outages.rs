@@ -44,6 +44,8 @@ fn assert_acquire_survives(party: &Party, end_outage: impl FnOnce()) {
 fn an_acquire_outlives_a_restart(stage: &Stage) {
     let party = stage.party(0);
     party.acquire("x").lease().release().unwrap();
+    // With its data, the restarted server pauses only briefly.
+    stage.redis::<()>(&["SAVE"]);
     stage.server.kill();
     assert_acquire_survives(&party, || stage.server.restart());
 }

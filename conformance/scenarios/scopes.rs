@@ -121,7 +121,7 @@ fn an_unconfirmed_release_reports_losses(stage: &Stage) {
 
 /// The scope ends while the server is down, which then comes back without the lease.
 fn an_unconfirmed_release_reports_a_restart(stage: &Stage) {
-    let party = stage.party(0);
+    let party = stage.party_at(0, &stage.server.url_without_pause());
     let lease = party.acquire("x").unconfirmed().lease();
     stage.server.kill();
     assert!(

@@ -176,6 +176,12 @@ impl TestServer {
         format!("redis://127.0.0.1:{}/0", self.port)
     }
 
+    /// As [`url`](Self::url), for a client that makes no recovery pause. An empty restart then ends
+    /// its leases, and delays no lock.
+    pub fn url_without_pause(&self) -> String {
+        self.url() + "?recovery_pause=0"
+    }
+
     /// The server's TLS address.
     pub fn tls_url(&self) -> String {
         match self.tls_port {

@@ -189,7 +189,7 @@ fn a_failed_login_never_acquires_as_the_default_user() {
         stage.query::<u64>("CLIENT KILL USER app");
         assert_eq!(lock.try_acquire().unwrap_err().kind(), ErrorKind::Denied);
         let keys: String = stage.query("INFO keyspace");
-        assert!(keys.contains("db1:keys=2,") && !keys.contains("db0"), "only fences: {keys}");
+        assert!(keys.contains("db1:keys=3,") && !keys.contains("db0"), "fences and memo: {keys}");
     }
 }
 

@@ -240,7 +240,7 @@ fn calls_succeed_after_the_server_closes_connections() {
 #[test]
 fn a_client_reconnects_after_a_server_restart() {
     let stage = Stage::new();
-    let client = Client::connect(&stage.url()).unwrap();
+    let client = Client::connect(&stage.server.url_without_pause()).unwrap();
     let lease = client.lock("a").acquire().unwrap();
     stage.server.kill();
     let error = client.lock("b").acquire_timeout(Duration::from_millis(200)).unwrap_err();
@@ -256,7 +256,7 @@ fn a_client_reconnects_after_a_server_restart() {
 #[test]
 fn a_waiter_outlives_a_restart_of_the_server() {
     let stage = Stage::new();
-    let (a, b) = (Client::connect(&stage.url()).unwrap(), Client::connect(&stage.url()).unwrap());
+    let [a, b] = [(); 2].map(|()| Client::connect(&stage.server.url_without_pause()).unwrap());
     let held = a.lock("a").acquire().unwrap();
     let waiting = std::thread::spawn(move || b.lock("a").acquire());
     eventually("a waiter is queued", || stage.waiters("a") == 1);

@@ -85,9 +85,9 @@ fn a_lazy_holder_learns_that_the_server_restarted(kind: Kind) {
     let plain = LockSettings { ttl: LONG, ..LockSettings::default() };
     let lingering = LockSettings { linger: Some(Duration::from_millis(50)), ..plain.clone() };
     let leases = [
-        lazy(kind, &server.url()).acquire("a", &plain).unwrap(),
-        lazy(kind, &server.url()).try_acquire("b", &plain).unwrap().unwrap(),
-        lazy(kind, &server.url()).try_acquire("c", &lingering).unwrap().unwrap(),
+        lazy(kind, &server.url_without_pause()).acquire("a", &plain).unwrap(),
+        lazy(kind, &server.url_without_pause()).try_acquire("b", &plain).unwrap().unwrap(),
+        lazy(kind, &server.url_without_pause()).try_acquire("c", &lingering).unwrap().unwrap(),
     ];
     server.restart();
     for (number, lease) in leases.iter().enumerate() {
@@ -99,7 +99,7 @@ on_both_clients!(a_lease_without_renewal_is_lost_after_an_outage);
 fn a_lease_without_renewal_is_lost_after_an_outage(kind: Kind) {
     let server = TestServer::start();
     let settings = LockSettings { ttl: LONG, renew: Some(false), ..LockSettings::default() };
-    let lease = lazy(kind, &server.url()).acquire("a", &settings).unwrap();
+    let lease = lazy(kind, &server.url_without_pause()).acquire("a", &settings).unwrap();
     server.kill();
     // The outage outlasts the client's first attempt to confirm the lease.
     std::thread::sleep(Duration::from_secs(1));
@@ -142,7 +142,7 @@ fn a_lazy_holder_that_waits_for_replicas_listens() {
 on_both_clients!(a_client_that_lost_its_connection_while_idle_learns_of_the_next_loss);
 fn a_client_that_lost_its_connection_while_idle_learns_of_the_next_loss(kind: Kind) {
     let server = TestServer::start();
-    let client = kind.connect(&server.url()).unwrap();
+    let client = kind.connect(&server.url_without_pause()).unwrap();
     server.restart();
     let settings = LockSettings { ttl: LONG, ..LockSettings::default() };
     let mut lease = None;

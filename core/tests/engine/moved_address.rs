@@ -67,13 +67,13 @@ fn assert_has_moved(client: &Client, old: &Stage, new: &Stage) {
 #[test]
 fn a_client_follows_the_address_as_a_whole_when_a_caller_connects() {
     // The second URL has the documented permissions.
-    for (login, query) in [("", ""), ("app:secret@", ""), ("", "?protocol=2")] {
+    for (login, query) in [("", ""), ("app:secret@", ""), ("", "&protocol=2")] {
         let (old, new) = (Stage::new(), Stage::new());
         for stage in [&old, &new] {
             acl::grant(stage, "app", &acl::rules(stage));
         }
         let name = Name::of(&old);
-        let url = name.url.replace("//", &format!("//{login}")) + query;
+        let url = name.url.replace("//", &format!("//{login}")) + "?recovery_pause=0" + query;
         let client = Client::connect(&url).unwrap();
         let lease = client.lock("a").ttl(LONG_TTL).acquire().unwrap();
         name.move_to(&new);

@@ -31,18 +31,18 @@ fn connect_after_pause(url: &str, server: &TestServer) -> Client {
     connect(url)
 }
 
-fn take(lock: Lock) -> Lease {
+pub(crate) fn take(lock: Lock) -> Lease {
     lock.ttl(LONG_TTL).acquire_timeout(HANG_LIMIT).unwrap()
 }
 
-fn names_pause(error: &Error) -> bool {
+pub(crate) fn names_pause(error: &Error) -> bool {
     error.kind() == ErrorKind::Unavailable
         && error.is_retryable()
         && error.to_string().contains("grants no lock for another")
 }
 
 /// Waits until the server has the lease again, without a call by its holder.
-fn await_restored(observer: &Client, lease: &Lease) {
+pub(crate) fn await_restored(observer: &Client, lease: &Lease) {
     eventually("the lease is restored", || {
         let holders = observer.inspect(lease.name()).map(|seen| seen.holders).unwrap_or_default();
         holders.iter().any(|of| (of.fence, of.slot) == (Some(lease.fence()), lease.slot()))
@@ -131,7 +131,7 @@ fn a_running_job_is_marked_as_done_in_the_pause() {
     assert_eq!(stage.query::<u8>("EXISTS job:done"), 1);
 }
 
-fn periodic_job(client: &Client) -> Lock {
+pub(crate) fn periodic_job(client: &Client) -> Lock {
     client.lock("job").settings(&LockSettings { every: Some(LONG_TTL), ..LockSettings::default() })
 }
 
@@ -220,7 +220,7 @@ fn what_would_void_the_promise_is_refused_by_name() {
     for (error, kind) in [
         (too_long.try_acquire().unwrap_err(), ErrorKind::InvalidArgument),
         (refusal(stage.url() + "?recovery_pause=10"), ErrorKind::InvalidArgument),
-        (refusal(stage.url() + "?recovery_pause=0s"), ErrorKind::InvalidArgument),
+        (refusal(stage.url() + "?recovery_pause=500ms"), ErrorKind::InvalidArgument),
         (refusal(with_pause(&format!("redis://app:secret@127.0.0.1:{port}"))), ErrorKind::Denied),
         (refusal(with_pause(&format!("redis://127.0.0.1:{proxy}"))), ErrorKind::Unsupported),
     ] {
@@ -229,13 +229,31 @@ fn what_would_void_the_promise_is_refused_by_name() {
 }
 
 #[test]
-fn without_the_option_nothing_of_it_is_stored() {
+fn without_a_pause_nothing_of_it_is_stored() {
     let stage = Stage::new();
-    let client = Client::connect_with(&stage.url(), patient()).unwrap();
+    let client = Client::connect_with(&stage.server.url_without_pause(), patient()).unwrap();
     let lease = take(client.lock("a"));
     assert!(client.force_release("a").unwrap());
     assert!(stage.query::<String>("GET {a}:fl:f").starts_with(&lease.fence().to_string()));
-    assert!(stage.query::<Vec<String>>("KEYS *history*").is_empty());
+    assert_eq!(stage.query::<Vec<String>>("KEYS *:fl:w"), ["watermark:fl:w"]);
+}
+
+#[test]
+fn the_client_option_means_the_same_as_the_parameter() {
+    let stage = Stage::new();
+    let connect = |url: &str, seconds| {
+        Client::connect_with(url, patient().recovery_pause(Duration::from_secs(seconds)))
+    };
+    let error = connect(&stage.url(), 600).unwrap().lock("a").try_acquire().unwrap_err();
+    assert!(names_pause(&error), "{error}");
+    assert!(connect(&with_pause(&stage.url()), 600).is_ok() && connect("memory:", 0).is_ok());
+    for refused in
+        [connect(&with_pause(&stage.url()), 0), connect(&stage.url(), 3601), connect("memory:", 1)]
+    {
+        let error = refused.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::InvalidArgument);
+        assert!(error.to_string().contains("recovery_pause"), "{error}");
+    }
 }
 
 mod ci {

@@ -21,8 +21,11 @@ const DAY_MS: i64 = 24 * HOUR_MS;
 const HOUR: Duration = Duration::from_secs(3600);
 const WATERMARK: &str = "watermark:fl:w";
 
+/// The server's keys, without the memo of the recovery pause.
 fn keys(server: &TestServer) -> Vec<String> {
-    redis::cmd("KEYS").arg("*").query(&mut server.connection()).unwrap()
+    let mut keys: Vec<String> = redis::Cmd::keys("*").query(&mut server.connection()).unwrap();
+    keys.retain(|key| !key.ends_with("}pause:fl:w"));
+    keys
 }
 
 /// For how many ms the server keeps a key: -1 for ever, and -2 if it is missing.

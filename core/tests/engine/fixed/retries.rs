@@ -126,7 +126,7 @@ fn a_retried_extension_spares_the_next_holder_with_the_same_token(kind: Kind) {
 on_both_clients!(a_failed_release_goes_on_in_the_background_and_spares_later_holders);
 fn a_failed_release_goes_on_in_the_background_and_spares_later_holders(kind: Kind) {
     let stage = Stage::new();
-    let (is_down, passed) = (Arc::new(AtomicBool::new(true)), Arc::new(AtomicU32::new(0)));
+    let (is_down, passed) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU32::new(0)));
     let (down, count) = (is_down.clone(), passed.clone());
     let port = proxy::start(vec![stage.server.port()], move |words| {
         if words[0].starts_with(b"EVAL") && down.load(Ordering::Relaxed) {
@@ -141,6 +141,7 @@ fn a_failed_release_goes_on_in_the_background_and_spares_later_holders(kind: Kin
         take(&direct, name, &with_token("job", endless()));
     }
     let client = kind.connect(&format!("redis://127.0.0.1:{port}")).unwrap();
+    is_down.store(true, Ordering::Relaxed);
     thread::scope(|threads| {
         for (name, token) in [("random", &*random), ("chosen", "job"), ("retaken", "job")] {
             let client = &client;

@@ -1,0 +1,304 @@
+//! Servers that evict keys: leases survive under `volatile-*`, and no lock is granted under `allkeys-*`.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::time::Duration;
+
+use fencelock::blocking::{Client, Lease};
+use fencelock::{ErrorKind, Expiry, LockSettings};
+use fencelock_testserver::{TestCluster, TestServer};
+
+use crate::common::{LONG_TTL, Stage, eventually, patient};
+use crate::either::{Kind, on_both_clients};
+use crate::recovery_pause::{periodic_job, take};
+use crate::{acl, several};
+
+const LIMIT: &str = "1gb";
+const DAY_MS: i64 = 86_400_000;
+
+fn connect(url: &str) -> Client {
+    Client::connect_with(url, patient()).unwrap()
+}
+
+fn configure(server: &TestServer, name: &str, value: &str) {
+    redis::cmd("CONFIG").arg(("SET", name, value)).exec(&mut server.connection()).unwrap();
+}
+
+fn set_policy(server: &TestServer, policy: &str) {
+    configure(server, "maxmemory", LIMIT);
+    configure(server, "maxmemory-policy", policy);
+}
+
+fn with_policy(server: TestServer, policy: &str) -> Stage {
+    set_policy(&server, policy);
+    Stage { server }
+}
+
+fn volatile() -> Stage {
+    with_policy(TestServer::start(), "volatile-lru")
+}
+
+/// Fills the server until it has evicted every key with an expiry, and leaves it full.
+fn fill(server: &TestServer) {
+    configure(server, "maxmemory", "1");
+    eventually("all keys with an expiry are evicted", || {
+        let info: String =
+            redis::cmd("INFO").arg("keyspace").query(&mut server.connection()).unwrap();
+        info.lines().skip(1).all(|database| database.contains(",expires=0,"))
+    });
+}
+
+fn evict(server: &TestServer) {
+    fill(server);
+    configure(server, "maxmemory", LIMIT);
+}
+
+fn is_free(client: &Client, name: &str) -> bool {
+    client.lock(name).try_acquire().unwrap().inspect(|lease| lease.release().unwrap()).is_some()
+}
+
+fn take_each_kind(client: &Client) -> Vec<Lease> {
+    let (reader, pool) = (client.lock("book").shared(true), client.lock("pool").slots(2));
+    let detached = take(client.lock("adopted")).detach(None).unwrap();
+    let locks = [
+        client.lock("a"),
+        client.lock("unrenewed").renew(false),
+        client.lock("lingering").linger(Duration::from_millis(5)),
+        client.lock("alone").shared(true),
+        reader.clone(),
+        reader,
+        pool.clone(),
+        pool,
+    ];
+    let set = several::set(client, "b c").acquire().unwrap();
+    let adopted = client.lock("adopted").ttl(LONG_TTL).adopt(&detached).unwrap();
+    locks.map(take).into_iter().chain(set).chain([adopted]).collect()
+}
+
+/// The keys that have no expiry.
+fn lasting_keys(stage: &Stage) -> Vec<String> {
+    let mut keys: Vec<String> = stage.query("KEYS *");
+    keys.retain(|key| stage.query::<i64>(&format!("PTTL {key}")) == -1);
+    keys
+}
+
+#[test]
+fn every_kind_of_lease_outlasts_eviction() {
+    // The manual's user can't see the policy.
+    for (login, query) in [("", ""), ("app:secret@", ""), ("", "?fence_retention=1h&prefix=p:")] {
+        let stage = volatile();
+        acl::grant(&stage, "app", &acl::rules(&stage));
+        let url = stage.url().replace("//", &format!("//{login}")) + query;
+        let (client, rival) = (connect(&url), connect(&url));
+        let leases = take_each_kind(&client);
+        for lease in &leases {
+            evict(&stage.server);
+            assert!(!is_free(&rival, lease.name()), "{}", lease.name());
+            evict(&stage.server);
+            assert!(
+                several::set(&rival, &format!("0 {}", lease.name()))
+                    .try_acquire()
+                    .unwrap()
+                    .is_none()
+            );
+            // A server that stays full evicts a rebuilt key again at once.
+            fill(&stage.server);
+            lease.renew().unwrap();
+            let holders = rival.inspect(lease.name()).unwrap().holders;
+            assert!(holders.iter().any(|holder| holder.slot == lease.slot()), "{}", lease.name());
+        }
+        evict(&stage.server);
+        assert!(rival.lock("pool").slots(2).try_acquire().unwrap().is_none());
+        for lease in &leases {
+            evict(&stage.server);
+            lease.release().unwrap();
+        }
+        client.close();
+        assert_eq!(lasting_keys(&stage), [""; 0]);
+        assert!(leases.iter().all(|lease| is_free(&rival, lease.name())));
+    }
+}
+
+#[test]
+fn a_lock_that_is_handed_over_outlasts_eviction() {
+    let stage = volatile();
+    let (client, other) = (connect(&stage.url()), connect(&stage.url()));
+    let first = take(client.lock("a"));
+    let waiting = std::thread::spawn(move || take(other.lock("a")));
+    eventually("a waiter is queued", || stage.waiters("a") == 1);
+    first.release().unwrap();
+    let second = waiting.join().unwrap();
+    evict(&stage.server);
+    assert_eq!(client.list("*", 10).unwrap().len(), 1);
+    assert!(!is_free(&client, "a"));
+    second.release().unwrap();
+}
+
+#[test]
+fn a_finished_job_stays_done() {
+    let stage = volatile();
+    let client = connect(&stage.url());
+    for job in [take(client.lock("once").once("1", None)), take(periodic_job(&client))] {
+        job.mark_done_with(None).unwrap();
+        job.release().unwrap();
+    }
+    client.close();
+    evict(&stage.server);
+    let later = connect(&stage.url());
+    assert!(take(later.lock("once").once("1", None)).is_done());
+    assert!(periodic_job(&later).try_acquire().unwrap().is_none());
+}
+
+#[test]
+fn what_a_client_without_the_guard_releases_stays_free() {
+    let stage = Stage::new();
+    // This client has seen another policy, and sends the scripts that earlier releases send.
+    let unguarded = connect(&stage.url());
+    set_policy(&stage.server, "volatile-lru");
+    let client = connect(&stage.url());
+    let reader = client.lock("book").shared(true);
+    let leases = [client.lock("a"), client.lock("b"), reader.clone(), reader].map(take);
+    assert!(unguarded.release_by_token("a", &leases[0].owner_token(), None).unwrap());
+    assert!(unguarded.force_release("b").unwrap() && unguarded.force_release("book").unwrap());
+
+    let first = take(client.lock("c"));
+    let waiting = std::thread::spawn(move || take(unguarded.lock("c")));
+    eventually("a waiter is queued", || stage.waiters("c") == 1);
+    first.release().unwrap();
+    waiting.join().unwrap().release().unwrap();
+    assert!(["a", "b", "book", "c"].iter().all(|name| is_free(&client, name)));
+    assert_eq!(lasting_keys(&stage), [""; 0]);
+}
+
+#[test]
+fn an_evicted_lease_ends_on_time_and_its_keys_are_swept() {
+    let stage = with_policy(TestServer::start_with_clock(), "volatile-ttl");
+    let client = connect(&stage.url());
+    take_each_kind(&client).iter().for_each(Lease::abandon);
+    evict(&stage.server);
+    let later = connect(&stage.url());
+    stage.server.set_clock(DAY_MS);
+    assert!(is_free(&later, "a") && is_free(&later, "book"));
+    eventually("only keys with an expiry are left", || {
+        is_free(&later, "other") && lasting_keys(&stage).is_empty()
+    });
+}
+
+#[test]
+fn free_locks_alone_sweep_the_ledger() {
+    let stage = with_policy(TestServer::start_with_clock(), "volatile-lru");
+    let client = connect(&stage.url());
+    several::numbered(&client, 1200).acquire().unwrap().iter().for_each(Lease::abandon);
+    stage.server.set_clock(DAY_MS);
+    eventually("the ledger is empty", || {
+        is_free(&client, "other") && !stage.query::<bool>("EXISTS fl:c:held:fl:w")
+    });
+}
+
+#[cfg(feature = "redis")]
+#[test]
+fn a_fenced_write_passes_after_eviction_but_not_after_the_expiry() {
+    let stage = with_policy(TestServer::start_with_clock(), "volatile-lru");
+    let client = connect(&stage.url());
+    let reader = client.lock("book").shared(true);
+    let leases = [client.lock("a"), reader.clone(), reader].map(take);
+    let commands = [redis::Cmd::incr("n", 1), redis::Cmd::incr("n", 1)];
+    let may_write = |lease: &Lease| {
+        let fenced = fencelock::fenced::Fenced::with_fence(lease.name(), lease.fence());
+        fenced.run(&mut stage.server.connection(), &commands).is_ok()
+    };
+    evict(&stage.server);
+    assert!(leases.iter().all(may_write));
+    assert_eq!(stage.query::<u8>("EXISTS a book"), 0);
+    stage.server.set_clock(DAY_MS);
+    assert!(!leases.iter().any(may_write));
+}
+
+#[test]
+fn a_server_that_does_not_evict_gets_no_guard() {
+    let stage = Stage::new();
+    configure(&stage.server, "maxmemory-policy", "volatile-lru");
+    let _leases = take_each_kind(&connect(&stage.url()));
+    assert_eq!(lasting_keys(&stage), [""; 0]);
+}
+
+on_both_clients!(a_server_that_evicts_any_key_grants_no_lock_until_it_is_repaired);
+fn a_server_that_evicts_any_key_grants_no_lock_until_it_is_repaired(kind: Kind) {
+    let stage = with_policy(TestServer::start(), "allkeys-lru");
+    let (client, plain) = (kind.connect(&stage.url()).unwrap(), LockSettings::default());
+    let fixed = LockSettings { expiry: Some(Expiry::After(LONG_TTL)), ..plain.clone() };
+    // Several rounds also reach the connection of the calling thread.
+    for _ in 0..20 {
+        client.try_acquire("drop-in", &fixed).unwrap().unwrap().release().unwrap();
+        for refused in
+            [client.try_acquire("a", &plain).map(drop), client.acquire("a", &plain).map(drop)]
+        {
+            let error = refused.unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::Unsupported);
+            for words in ["maxmemory-policy is allkeys-lru", "danger_accept_unsafe_server"] {
+                assert!(error.to_string().contains(words), "{error}");
+            }
+        }
+    }
+    assert!(client.inspect("a").holder.is_none());
+    set_policy(&stage.server, "volatile-lru");
+    let mut lease = None;
+    eventually("the client notices the new policy", || {
+        lease = client.try_acquire("a", &plain).ok().flatten();
+        lease.is_some()
+    });
+    evict(&stage.server);
+    lease.unwrap().release().unwrap();
+}
+
+#[test]
+fn an_unsafe_server_can_be_accepted_and_still_serves_holders() {
+    let stage = Stage::new();
+    let client = connect(&stage.url());
+    let job = take(client.lock("job").once("1", None));
+    set_policy(&stage.server, "allkeys-lfu");
+    stage.query::<()>("CLIENT KILL TYPE pubsub");
+    eventually("the client refuses the server", || {
+        client.lock("a").try_acquire().is_err_and(|error| error.kind() == ErrorKind::Unsupported)
+    });
+    job.renew().unwrap();
+    job.mark_done_with(None).unwrap();
+    job.release().unwrap();
+    let by_option = Client::connect_with(&stage.url(), patient().danger_accept_unsafe_server(true));
+    assert!(is_free(&by_option.unwrap(), "b"));
+    assert!(is_free(&connect(&(stage.url() + "?danger_accept_unsafe_server=true")), "b"));
+}
+
+mod ci {
+    use super::*;
+
+    fn volatile_cluster() -> TestCluster {
+        let cluster = TestCluster::start(2, 0);
+        cluster.servers().iter().for_each(|server| set_policy(server, "volatile-lru"));
+        cluster
+    }
+
+    #[test]
+    fn leases_outlast_eviction_in_a_cluster() {
+        let cluster = volatile_cluster();
+        let (client, rival) = (connect(&cluster.url()), connect(&cluster.url()));
+        let leases = take_each_kind(&client);
+        cluster.servers().iter().for_each(evict);
+        assert!(!leases.iter().any(|lease| is_free(&rival, lease.name())));
+        cluster.servers().iter().for_each(evict);
+        leases.iter().for_each(|lease| lease.release().unwrap());
+    }
+
+    #[test]
+    fn a_release_while_its_slot_moves_is_final() {
+        let cluster = volatile_cluster();
+        let client = connect(&cluster.url());
+        let lease = take(client.lock("a"));
+        let slot = cluster.slot_of("a");
+        let to = cluster.another_than(slot);
+        cluster.begin_move(slot, to);
+        lease.release().unwrap();
+        cluster.move_keys(slot, to);
+        cluster.end_move(slot, to);
+        take(client.lock("a")).release().unwrap();
+    }
+}
