@@ -1,7 +1,10 @@
 -- The fast path of guard.lua around release.lua, for a lock without waiters and with the default retention.
-if KEYS[5] and not ARGV[2] and redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('EXISTS', KEYS[3]) == 0
-  and type(redis.pcall('DEL', KEYS[1], string.sub(KEYS[2], 1, -2) .. 'h')) == 'number' then
-  redis.pcall('PEXPIRE', KEYS[2], '120000')
-  redis.pcall('ZREM', LEDGER, KEYS[2])
-  return 1
+do
+  local call, try, KEYS, ARGV = redis.call, redis.pcall, KEYS, ARGV
+  if KEYS[5] and not ARGV[2] and call('GET', KEYS[1]) == ARGV[1] and call('EXISTS', KEYS[3]) == 0
+    and tonumber(try('DEL', KEYS[1], KEYS[2]:sub(1, -2) .. 'h')) then
+    try('PEXPIRE', KEYS[2], '120000')
+    try('ZREM', LEDGER, KEYS[2])
+    return 1
+  end
 end
