@@ -9,6 +9,7 @@ use fencelock_testserver::{TestCluster, TestServer};
 
 use crate::common::{LONG_TTL, Stage, eventually, patient};
 use crate::either::{Kind, on_both_clients};
+use crate::proxy::{self, Action};
 use crate::recovery_pause::{periodic_job, take};
 use crate::{acl, several};
 
@@ -184,6 +185,18 @@ fn an_evicted_lease_ends_on_time_and_its_keys_are_swept() {
 }
 
 #[test]
+fn a_step_back_of_the_clock_does_not_prolong_abandoned_readers() {
+    let stage = with_policy(TestServer::start_with_clock(), "volatile-lru");
+    let client = connect(&stage.url());
+    let reader = client.lock("book").shared(true);
+    [reader.clone(), reader].map(take).iter().for_each(Lease::abandon);
+    stage.server.set_clock(-DAY_MS);
+    assert!(!is_free(&client, "book"));
+    stage.server.set_clock(-DAY_MS / 2);
+    assert!(is_free(&client, "book"));
+}
+
+#[test]
 fn free_locks_alone_sweep_the_ledger() {
     let stage = with_policy(TestServer::start_with_clock(), "volatile-lru");
     let client = connect(&stage.url());
@@ -266,6 +279,31 @@ fn an_unsafe_server_can_be_accepted_and_still_serves_holders() {
     let by_option = Client::connect_with(&stage.url(), patient().danger_accept_unsafe_server(true));
     assert!(is_free(&by_option.unwrap(), "b"));
     assert!(is_free(&connect(&(stage.url() + "?danger_accept_unsafe_server=true")), "b"));
+}
+
+#[test]
+fn the_first_attempt_is_refused_on_an_unsafe_server_without_resp3() {
+    let stage = with_policy(TestServer::start(), "allkeys-lru");
+    let port = proxy::start(vec![stage.server.port()], |words| {
+        if words[0] == b"HELLO" { Action::Refuse("ERR unknown command") } else { Action::Pass(0) }
+    });
+    let client = Client::lazy(&format!("redis://127.0.0.1:{port}"), patient()).unwrap();
+    assert_eq!(client.lock("a").try_acquire().unwrap_err().kind(), ErrorKind::Unsupported);
+}
+
+#[test]
+fn a_proxy_that_hangs_up_at_info_gets_the_guard() {
+    let stage = volatile();
+    let port = proxy::start(vec![stage.server.port()], |words| {
+        if words[0] == b"INFO" {
+            *words = vec![b"QUIT".to_vec()];
+        }
+        Action::Pass(0)
+    });
+    let client = connect(&format!("redis://127.0.0.1:{port}"));
+    let lease = take(client.lock("a"));
+    evict(&stage.server);
+    lease.release().unwrap();
 }
 
 mod ci {

@@ -216,7 +216,14 @@ impl Url {
 
     /// The recovery pause that the client makes by itself.
     pub(crate) fn recovery_pause(&self) -> RecoveryPause {
-        if let Self::Redis(url) = self { url.recovery_pause } else { RecoveryPause::Off }
+        let Self::Redis(RedisUrl {
+            recovery_pause: pause @ (RecoveryPause::Short | RecoveryPause::Fixed(_)),
+            ..
+        }) = self
+        else {
+            return RecoveryPause::Off;
+        };
+        *pause
     }
 
     /// How many replicas must have a lock, unless the lock's options override this.

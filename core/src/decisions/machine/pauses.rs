@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::Machine;
 use super::attempts::Caller;
 use super::background_jobs::BackgroundJob;
+use super::holder_lookups::HolderLookup;
 use super::pending_acquires::{AcquireStage, PendingAcquire};
 use crate::base::clock::Moment;
 use crate::base::error::Error;
@@ -59,6 +60,7 @@ impl Machine {
         let Some((at, wait_limit)) = next_try else { return false };
         let timer = self.background_jobs.add(BackgroundJob::ContinueAcquire(caller), at);
         acquire.wait_limit = wait_limit;
+        acquire.holder_lookup = HolderLookup::NotSent;
         acquire.stage = AcquireStage::AwaitingPauseEnd(timer);
         // A wait that has timed out has released its earlier locks already, so every set starts over.
         let (offers, taken) = (acquire.take_offers(0), std::mem::take(&mut acquire.taken));

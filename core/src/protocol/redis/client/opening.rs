@@ -377,7 +377,7 @@ impl Servers {
         self.close_retired_of(server_id);
         self.events.push_back(ServerEvent::Opened { server: server_id, is_reconnect });
         if !has_sent_optionals {
-            self.check_safety_late(server_id, !self.is_proxy(server_id), now);
+            self.check_safety_late(server_id, now);
         }
     }
 
@@ -408,10 +408,10 @@ impl Servers {
         let should_retry_opening =
             std::mem::take(&mut server.should_retry_opening) || server.resp2 && !opening.resp2;
         // If a connection also breaks without the optional commands, or the server has given a reason,
-        // they were not the cause. Nor were they if the subscription has timed out.
+        // they were not the cause. Nor were they if the subscription has timed out, or needs RESP2.
         let was_slow = opening.deadline <= now && !opening.is_subscribed;
         server.are_optionals_unanswered &=
-            opening.has_sent_optionals && !why.is_refusal() && !was_slow;
+            opening.has_sent_optionals && !why.is_refusal() && !was_slow && !should_retry_opening;
         let has_second_try =
             opening.is_reconnect || server.are_optionals_unanswered || !opening.messages_arrive;
         // A probe that timed out keeps the count, or a slow link might never finish all probes.

@@ -19,6 +19,8 @@ pub(super) struct SafetyCheck {
     verdict: Option<Safety>,
     /// The replies of a check that is in progress.
     info: Option<String>,
+    /// Whether a check that has followed an opening got no reply, so that another one is not risked.
+    is_late_check_unanswered: bool,
 }
 
 /// The commands of a check. Only the section `crdt` reveals an Active-Active database.
@@ -52,16 +54,17 @@ impl Servers {
         }
     }
 
-    /// Makes up for the check that an opening has left out, as a proxy may hang up at `INFO`. That is
-    /// risked once for each server, and only if `may_ask`.
-    pub(super) fn check_safety_late(&mut self, server: ServerId, may_ask: bool, now: Moment) {
+    /// Makes up for the check that an opening has left out, as a proxy may hang up at `INFO`.
+    pub(super) fn check_safety_late(&mut self, server: ServerId, now: Moment) {
+        let is_proxy = self.is_proxy(server);
         let Some(entry) = self.all.get_mut(&server) else { return };
         entry.safety.info = None;
+        let has_hung_up = std::mem::replace(&mut entry.safety.is_late_check_unanswered, true);
         if entry.safety.verdict.is_none() {
             self.set_safety(server, Safety::Hidden);
-            if may_ask {
-                self.check_safety_again(server, now);
-            }
+        }
+        if !is_proxy && !has_hung_up {
+            self.check_safety_again(server, now);
         }
     }
 
@@ -79,6 +82,7 @@ impl Servers {
         }
         let (verdict, has_info) = (Safety::of(info), !info.trim().is_empty());
         entry.safety.info = None;
+        entry.safety.is_late_check_unanswered = false;
         let url = &self.config.url;
         match &verdict {
             _ if entry.safety.verdict.as_ref() == Some(&verdict) => return,

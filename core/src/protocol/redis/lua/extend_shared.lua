@@ -32,7 +32,7 @@ if remaining < ttl then
   if score then call('PEXPIRE', H, ttl + 1000) end
   remaining = ttl
 end
--- Renew I even if L lasts long enough: an older client may have renewed L, but not the labels and fences in I.
+-- The labels and fences in I have to last as long as L.
 if score then call('PEXPIRE', I, remaining + 1000) end
 -- Always write, as WAIT counts only its own connection's writes.
 call('PEXPIRE', L, remaining)

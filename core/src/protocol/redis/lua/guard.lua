@@ -63,6 +63,11 @@ local function keep(L, F, ends_before)
     return false
   end
   local ends, H = call('PTTL', L) + clock(), side_key(F, 'h')
+  -- After a step back of the clock, L is cut to its TTL, but h keeps the late ends of crashed holders.
+  if is_shared and (last_end(H) or 0) > ends + 1000 then
+    if call('PTTL', F) == -1 then call('PEXPIRE', F, integer(call('PTTL', L) + RECORD_LIFE)) end
+    return false
+  end
   if call('PTTL', F) == -1 and math.abs(ends - (ends_before or 0)) <= 1 then return false end
   -- The record loses its expiry last, so that a failure leaves no key that the ledger does not lead to.
   call('ZADD', LEDGER, integer(ends), F)
