@@ -103,7 +103,7 @@ tests:
           - exp_labels: { severity: warning, instance: a }
             exp_annotations:
               summary: The server of a evicts locks when its memory is full.
-              description: "Under allkeys-*, or with a drop-in's fixed expiry, two clients can then hold one lock. `fencelock doctor` prints the remedy."
+              description: "Clients refuse to lock there, and two drop-ins can hold one lock. `fencelock doctor` prints the remedy."
       - { alertname: FencelockServerDown, eval_time: 4m }
       - alertname: FencelockServerDown
         eval_time: 5m

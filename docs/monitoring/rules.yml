@@ -42,7 +42,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The server of {{ $labels.instance }} evicts locks when its memory is full."
-          description: "Under allkeys-*, or with a drop-in's fixed expiry, two clients can then hold one lock. `fencelock doctor` prints the remedy."
+          description: "Clients refuse to lock there, and two drop-ins can hold one lock. `fencelock doctor` prints the remedy."
 
       - alert: FencelockServerDown
         expr: fencelock_server_up == 0

@@ -235,6 +235,8 @@ def test_a_server_that_is_down_gives_no_stale_numbers(workdir: Path) -> None:
 def test_eviction_is_reported_or_unknown() -> None:
     with server() as url, exporter("--url", url) as address:
         redis(url, "CONFIG", "SET", "maxmemory", "1gb")
+        redis(url, "CONFIG", "SET", "maxmemory-policy", "volatile-lru")
+        assert samples(page(address))["fencelock_server_may_evict"] == 0
         redis(url, "CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
         assert samples(page(address))["fencelock_server_may_evict"] == 1
         redis(url, "ACL", "SETUSER", "default", "-info")

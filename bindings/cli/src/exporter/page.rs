@@ -15,7 +15,7 @@ const DURATION: Metric =
     Metric("fencelock_server_scrape_duration_seconds", "How long the look at the server took.");
 const MAY_EVICT: Metric = Metric(
     "fencelock_server_may_evict",
-    "Whether the server evicts locks when its memory is full; absent if it does not say.",
+    "Whether the server evicts any key when its memory is full; absent if it does not say.",
 );
 
 const JOB_SUCCESS: Metric = Metric(
