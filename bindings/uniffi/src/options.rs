@@ -55,6 +55,12 @@ pub struct ClientSettings {
     /// The `fencelock_credential_source` handle that gets the client's requests for credentials.
     #[uniffi(default = None)]
     pub credential_source: Option<i64>,
+    /// How long Redis grants no lock after a restart or a fail-over; 0 for no pause.
+    #[uniffi(default = None)]
+    pub recovery_pause: Option<i64>,
+    /// Whether to take locks on a Redis that reports that it can't keep them.
+    #[uniffi(default = false)]
+    pub danger_accept_unsafe_server: bool,
 }
 
 /// Options of a lock. Times are in ms.
@@ -128,6 +134,18 @@ impl ClientSettings {
         }
         if let Some(time) = self.response_timeout {
             options = options.response_timeout(millis(time));
+        }
+        if let Some(time) = self.recovery_pause {
+            // `millis` would make it zero, which turns the pause off.
+            if time < 0 {
+                let message =
+                    "recovery_pause is negative; give your longest TTL, or 0 for no pause";
+                return Err(shared::invalid(message.to_owned()).into());
+            }
+            options = options.recovery_pause(millis(time));
+        }
+        if self.danger_accept_unsafe_server {
+            options = options.danger_accept_unsafe_server(true);
         }
         if let Some(pem) = pem("tls_ca", self.tls_ca, self.tls_ca_file)? {
             options = options.tls_ca(pem);

@@ -91,7 +91,7 @@ _NODE_QUICK = "process lost resume lock steps measurements deadlock diagnostics 
 _NODE_QUICK += " following hooks log options passing sets redlock-sets redlock-leftovers stack"
 NODE_WASM = "deadlock diagnostics distributed error lock log lost measurements options otel resume"
 NODE_WASM += " second-acquire steps credentials fenced following hooks passing sets redlock-sets"
-NODE_WASM += " redlock-leftovers"
+NODE_WASM += " redlock-leftovers safety"
 
 PYTHON = pytest("python", "python", "tests", "build-python", workers=4)
 _CLI = pytest("cli", "bindings/cli", "tests", "build-rust", workers=3)
@@ -215,7 +215,7 @@ _LANGUAGES = [
     spring("jvm-spring", "boot4"),
     ruby("fencelock", name="ruby"),
     *(ruby(file) for file in ("sidekiq", "railtie", "active_job", "advisory_locks")),
-    *(ruby(file) for file in ("measurements", "handover", "job_lock", "leases")),
+    *(ruby(file) for file in ("measurements", "handover", "job_lock", "leases", "safety")),
     *(ruby(file, "newer-gems") for file in (*RUBY_NEWER, "advisory_rollout")),
     ruby("job_transactions", "newer-rails newer-gems"),
     # The gem has other code for redis-rb 4, which Debian has.

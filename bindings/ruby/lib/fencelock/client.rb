@@ -12,6 +12,12 @@ module Fencelock
   #
   # - `prefix`: prepended to every lock's name. Clients with different prefixes don't exclude each other. Default none.
   # - `connect_timeout`, `response_timeout`: how long connecting and a response of the server may take. Default 5.
+  # - `recovery_pause`: how long Redis grants no lock after a restart or a fail-over, so that holders can restore their
+  #   leases: 1 to 3600, or 0 for no pause. No TTL may be longer. It must agree with the URL's `recovery_pause`, and
+  #   other stores accept only 0. Default: about 1 s, which limits no TTL.
+  # - `danger_accept_unsafe_server`: whether to take locks on a Redis that reports that it can't keep them, such as one
+  #   with the eviction policy `allkeys-lru`. Two clients can then hold one lock. Default false: each acquire on such a
+  #   server raises {UnsupportedError}.
   # - `lazy`: whether to connect at the first use of a lock. Default false.
   # - `credentials`: a proc that returns `[user, password]` for Redis or PostgreSQL; a nil user is the URL's. It runs on
   #   a thread of its own before new connections are opened. If it raises, its last result is used. On Kubernetes,
@@ -22,8 +28,9 @@ module Fencelock
   #
   # Raises {InvalidArgumentError} if the URL or an option can't be used, {UnavailableError} if the server can't be
   # reached, and {DeniedError} if the server refuses the password.
-  def self.connect(url = nil, connect_timeout: nil, response_timeout: nil, **options)
+  def self.connect(url = nil, connect_timeout: nil, response_timeout: nil, recovery_pause: nil, **options)
     refuse_block("connect", "use the client that it returns") if block_given?
+    check_danger(options[:danger_accept_unsafe_server])
     url, options = RedisClients.resolve(url, options)
     start_log unless @log_pid == Process.pid
     Spans.use(:notifications, Notifications) if defined?(::ActiveSupport::Notifications)
@@ -31,12 +38,30 @@ module Fencelock
     settings = FencelockCalls::ClientSettings.new(
       connect_timeout: connect_timeout && millis(:connect_timeout, connect_timeout),
       response_timeout: response_timeout && millis(:response_timeout, response_timeout),
-      credential_source: credentials&.handle, **options.except(:credentials)
+      recovery_pause: pause_millis(recovery_pause), credential_source: credentials&.handle,
+      **options.except(:credentials)
     )
     client = Client.new(call_uniffi { FencelockCalls.connect(url, settings) }, credentials)
   ensure
     credentials&.stop unless client
   end
+
+  # Converts `recovery_pause`. {millis} would make a negative time zero, which turns the pause off.
+  def self.pause_millis(seconds)
+    return if seconds.nil?
+
+    millis(:recovery_pause, seconds).tap do
+      raise invalid("recovery_pause is #{seconds}; give your longest TTL, or 0 for no pause") if seconds.negative?
+    end
+  end
+
+  # Ruby would take any text for true, also the "false" of an environment variable.
+  def self.check_danger(accept)
+    return if [nil, true, false].include?(accept)
+
+    raise invalid("danger_accept_unsafe_server is #{accept.inspect}; give true or false")
+  end
+  private_class_method :pause_millis, :check_danger
 
   # A client that holds a lock. Times are in seconds. A client of another library has no `fence` and no `ttl`.
   Holder = Struct.new(:id, :label, :fence, :ttl, :remaining, :foreign, :slot, keyword_init: true) do

@@ -235,6 +235,8 @@ private_constant :UniffiHandleMap
     RustBuffer.check_lower_Optionalstring(v.tls_cert_file)
     RustBuffer.check_lower_Optionalstring(v.tls_key_file)
     RustBuffer.check_lower_Optionali64(v.credential_source)
+    RustBuffer.check_lower_Optionali64(v.recovery_pause)
+
   end
 
   def self.alloc_from_TypeClientSettings(v)
@@ -714,7 +716,9 @@ class RustBufferStream
       tls_ca_file: read_Optionalstring,
       tls_cert_file: read_Optionalstring,
       tls_key_file: read_Optionalstring,
-      credential_source: read_Optionali64
+      credential_source: read_Optionali64,
+      recovery_pause: read_Optionali64,
+      danger_accept_unsafe_server: read_bool
     )
   end
 
@@ -1059,6 +1063,8 @@ class RustBufferBuilder
     self.write_Optionalstring(v.tls_cert_file)
     self.write_Optionalstring(v.tls_key_file)
     self.write_Optionali64(v.credential_source)
+    self.write_Optionali64(v.recovery_pause)
+    self.write_bool(v.danger_accept_unsafe_server)
   end
 
   # The Record type ErrorDetails.
@@ -2168,9 +2174,9 @@ end
 
   # Record type ClientSettings
 class ClientSettings
-  attr_reader :prefix, :connect_timeout, :response_timeout, :lazy, :tls_ca, :tls_cert, :tls_key, :tls_server_name, :tls_min_version, :danger_accept_invalid_certs, :base_options, :tls_ca_file, :tls_cert_file, :tls_key_file, :credential_source
+  attr_reader :prefix, :connect_timeout, :response_timeout, :lazy, :tls_ca, :tls_cert, :tls_key, :tls_server_name, :tls_min_version, :danger_accept_invalid_certs, :base_options, :tls_ca_file, :tls_cert_file, :tls_key_file, :credential_source, :recovery_pause, :danger_accept_unsafe_server
 
-  def initialize(prefix: nil, connect_timeout: nil, response_timeout: nil, lazy: false, tls_ca: nil, tls_cert: nil, tls_key: nil, tls_server_name: nil, tls_min_version: nil, danger_accept_invalid_certs: false, base_options: nil, tls_ca_file: nil, tls_cert_file: nil, tls_key_file: nil, credential_source: nil)
+  def initialize(prefix: nil, connect_timeout: nil, response_timeout: nil, lazy: false, tls_ca: nil, tls_cert: nil, tls_key: nil, tls_server_name: nil, tls_min_version: nil, danger_accept_invalid_certs: false, base_options: nil, tls_ca_file: nil, tls_cert_file: nil, tls_key_file: nil, credential_source: nil, recovery_pause: nil, danger_accept_unsafe_server: false)
     @prefix = prefix
     @connect_timeout = connect_timeout
     @response_timeout = response_timeout
@@ -2186,6 +2192,8 @@ class ClientSettings
     @tls_cert_file = tls_cert_file
     @tls_key_file = tls_key_file
     @credential_source = credential_source
+    @recovery_pause = recovery_pause
+    @danger_accept_unsafe_server = danger_accept_unsafe_server
   end
 
   def ==(other)
@@ -2232,6 +2240,12 @@ class ClientSettings
       return false
     end
     if @credential_source != other.credential_source
+      return false
+    end
+    if @recovery_pause != other.recovery_pause
+      return false
+    end
+    if @danger_accept_unsafe_server != other.danger_accept_unsafe_server
       return false
     end
 

@@ -70,6 +70,7 @@ module Fencelock
     end
 
     # Makes a lock whose timeout only limits the wait for a taken lock, and never cuts the first attempt short.
+    # As for any drop-in, a server that can't keep a lock causes only a warning.
     # @api private
     def with_full_first_attempt
       configured do |options, error|

@@ -56,8 +56,8 @@ module Fencelock
         return reenter(shared) if @lease
 
         lock = @client.lock(Hold.lock_name(@name), shared:, group: "advisory locks")
-        # The gem with_advisory_lock gets a free lock however short the timeout is.
-        lock = lock.with_full_first_attempt if timeout
+        # The gem with_advisory_lock gets a free lock however short the timeout is, and refuses no server.
+        lock = lock.with_full_first_attempt
         Hold.translate_outage { @lease = lock.acquire(timeout:) }
         @all[[@client, @name]] = self
         true

@@ -1296,6 +1296,16 @@ data class ClientSettings (
      * The `fencelock_credential_source` handle that gets the client's requests for credentials.
      */
     val `credentialSource`: kotlin.Long? = null
+    ,
+    /**
+     * How long Redis grants no lock after a restart or a fail-over; 0 for no pause.
+     */
+    val `recoveryPause`: kotlin.Long? = null
+    ,
+    /**
+     * Whether to take locks on a Redis that reports that it can't keep them.
+     */
+    val `dangerAcceptUnsafeServer`: kotlin.Boolean = false
 
 ){
 
@@ -1327,6 +1337,8 @@ public object FfiConverterTypeClientSettings: FfiConverterRustBuffer<ClientSetti
             FfiConverterOptionalString.read(buf),
             FfiConverterOptionalString.read(buf),
             FfiConverterOptionalLong.read(buf),
+            FfiConverterOptionalLong.read(buf),
+            FfiConverterBoolean.read(buf),
         )
     }
 
@@ -1345,7 +1357,9 @@ public object FfiConverterTypeClientSettings: FfiConverterRustBuffer<ClientSetti
             FfiConverterOptionalString.allocationSize(value.`tlsCaFile`) +
             FfiConverterOptionalString.allocationSize(value.`tlsCertFile`) +
             FfiConverterOptionalString.allocationSize(value.`tlsKeyFile`) +
-            FfiConverterOptionalLong.allocationSize(value.`credentialSource`)
+            FfiConverterOptionalLong.allocationSize(value.`credentialSource`) +
+            FfiConverterOptionalLong.allocationSize(value.`recoveryPause`) +
+            FfiConverterBoolean.allocationSize(value.`dangerAcceptUnsafeServer`)
     )
 
     override fun write(value: ClientSettings, buf: ByteBuffer) {
@@ -1364,6 +1378,8 @@ public object FfiConverterTypeClientSettings: FfiConverterRustBuffer<ClientSetti
             FfiConverterOptionalString.write(value.`tlsCertFile`, buf)
             FfiConverterOptionalString.write(value.`tlsKeyFile`, buf)
             FfiConverterOptionalLong.write(value.`credentialSource`, buf)
+            FfiConverterOptionalLong.write(value.`recoveryPause`, buf)
+            FfiConverterBoolean.write(value.`dangerAcceptUnsafeServer`, buf)
     }
 }
 
