@@ -16,6 +16,8 @@ from harness import pinned
 
 START_LIMIT_S = 60.0
 REQUESTS_PER_READING = 2
+PAUSE_SCRIPT = Path(__file__).resolve().parents[2] / "core/src/protocol/redis/lua/pause.lua"
+"""The script that a server has once its first recovery pause is over."""
 
 
 @dataclass(frozen=True)
@@ -58,6 +60,7 @@ class Server:
         # Valkey reports a compatible `redis_version`, and its own version in `valkey_version`.
         if "\nvalkey_version:" in self._info("server"):
             self.kind, self.version = "Valkey", self._field("server", "valkey_version")
+        self._skip_first_pause()
 
     @property
     def url(self) -> str:
@@ -127,6 +130,11 @@ class Server:
             except ConnectionRefusedError:
                 time.sleep(0.02)
         raise RuntimeError(f"redis-server did not start:\n{log.read_text(errors='replace')}")
+
+    def _skip_first_pause(self) -> None:
+        script = PAUSE_SCRIPT.read_bytes().decode()
+        size = len(script.encode())
+        self._request_text(f"*3\r\n$6\r\nSCRIPT\r\n$4\r\nLOAD\r\n${size}\r\n{script}")
 
     def _field(self, section: str, field: str) -> str:
         for line in self._info(section).splitlines():
