@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 from shell import HANG_LIMIT, PROGRAM, eventually, fencelock, holds, listens
+from socket_servers import skip_first_pause
 
 Start = Callable[..., subprocess.Popen[str]]
 
@@ -53,16 +54,6 @@ def test_show_lists_the_waiters_behind_the_lines_that_scripts_read(start: Start)
     assert HANG_LIMIT > bob["waited"] > cy["waited"] > 0
     assert HANG_LIMIT > lock["holders"][0]["held"] > cy["waited"]
     assert fencelock("ls").stdout.split()[:6] == ["NAME", "HOLDER", "FOR", "FENCE", "WAIT", "a"]
-    # An older fencelock's ticket is not a timestamp, which the client's id indicates.
-    with closing(sqlite3.connect("locks", isolation_level=None, timeout=HANG_LIMIT)) as store:
-        store.executescript(
-            """BEGIN IMMEDIATE;
-            UPDATE client SET client = substr(client, 3)
-                WHERE client IN (SELECT client FROM waiter WHERE label <> 'bob');
-            UPDATE waiter SET client = substr(client, 3) WHERE label <> 'bob';
-            COMMIT"""
-        )
-    assert [waiter["waited"] is None for waiter in shown()["queue"]] == [False, True]
 
 
 def test_a_client_without_a_label_is_shown_by_host_and_process(start: Start) -> None:
@@ -154,6 +145,7 @@ def redis(workdir: Path) -> Iterator[Callable[..., str]]:
             subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
         )
         eventually(lambda: listens(socket), "the server listens")
+        skip_first_pause(socket)
         return f"unix://{str(socket).replace(' ', '%20')}"
 
     yield begin

@@ -12,29 +12,20 @@ from pathlib import Path
 
 import pytest
 from screen import Screen, width
-from shell import PROGRAM, Terminal, eventually, fencelock, is_alive, listens, state, tree
+from shell import PROGRAM, Terminal, eventually, fencelock, is_alive, state, tree
+from socket_servers import Redis
 
 Start = Callable[..., subprocess.Popen[str]]
 DOWN, ENTER, ESCAPE = "\x1b[B", "\r", "\x1b"
 
 
-class Server:
+class Server(Redis):
     """A Redis with a password, and its clients."""
 
     def __init__(self, workdir: Path, start: Start) -> None:
-        self.socket = workdir / "redis.sock"
+        super().__init__(workdir / "redis.sock")
         self.start = start
         self.begin()
-
-    def begin(self) -> None:
-        self.socket.unlink(missing_ok=True)
-        options = ["--port", "0", "--unixsocket", str(self.socket), "--requirepass", "sesame"]
-        self.process = subprocess.Popen(["redis-server", *options], stdout=subprocess.DEVNULL)
-        eventually(lambda: listens(self.socket), "the server listens")
-
-    def end(self) -> None:
-        self.process.kill()
-        self.process.wait()
 
     def join(self, name: str, label: str) -> subprocess.Popen[str]:
         """Starts a client, and waits until it holds the lock or is in the queue."""
@@ -52,7 +43,7 @@ def clients(name: str) -> list[str]:
 @pytest.fixture
 def server(workdir: Path, start: Start, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
     server = Server(workdir, start)
-    monkeypatch.setenv("FENCELOCK_URL", f"unix://:sesame@{server.socket}")
+    monkeypatch.setenv("FENCELOCK_URL", server.url)
     yield server
     server.end()
 
@@ -221,7 +212,7 @@ def test_a_warning_waits_until_the_view_has_ended(
     # After a restart, the client warns of the recovery pause.
     server.end()
     server.begin()
-    # This client's URL has no pause, so it gets the lock, which shows that the view is connected.
+    # This client's URL lacks that pause. Its lock shows that the view is connected.
     server.join("a", "ann")
     screen.shows("^a +ann")
     assert "WARN" not in screen.text()
