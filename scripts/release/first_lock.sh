@@ -29,13 +29,16 @@ start_redis() {
         kill -0 "$redis" || fail "Redis has not started"
         sleep 0.1
     done
+    # With this script, clients take the server for one whose first recovery pause is over.
+    redis-cli -u "$redis_url" -x SCRIPT LOAD <"$ROOT/core/src/protocol/redis/lua/pause.lua" >/dev/null
 }
 
 # Runs an example on Redis, and checks that it has taken a lock there.
 on_redis() {
     redis-cli -u "$redis_url" FLUSHALL >/dev/null
     FENCELOCK_URL="$redis_url" "$@"
-    [[ "$(redis-cli -u "$redis_url" DBSIZE)" != 0 ]] || fail "this left no record of a lock on Redis: $*"
+    # Only a fence record shows a lock: connecting alone leaves the memo of the recovery pause.
+    [[ -n "$(redis-cli -u "$redis_url" KEYS '*:fl:f')" ]] || fail "this left no record of a lock on Redis: $*"
 }
 
 # Runs an example on a file, and on Redis if that has been started.

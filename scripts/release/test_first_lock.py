@@ -20,7 +20,8 @@ def test_failed_clean_up_keeps_the_exit_status(status: int) -> None:
 
 def test_sources_are_served_from_a_checkout_of_one_commit(tmp_path: Path) -> None:
     origin, clone = tmp_path / "origin", tmp_path / "clone"
-    shutil.copytree(ROOT / "scripts", origin / "scripts")
+    for folder in ("scripts", "core/src/protocol/redis/lua"):
+        shutil.copytree(ROOT / folder, origin / folder)
     shutil.copy(ROOT / "Cargo.toml", origin)
     commit = "git -c user.name=test -c user.email=test@example.com commit -q --allow-empty -m test"
     script = f"git init -q; {commit}; git add .; {commit}"
