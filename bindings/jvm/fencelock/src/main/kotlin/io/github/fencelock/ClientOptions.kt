@@ -36,6 +36,23 @@ public class ClientOptions private constructor(
     /** How long the server may take to respond to a request. Default 5 s. */
     public fun responseTimeout(limit: Duration): ClientOptions = with { copy(responseTimeout = wholeMillis(limit)) }
 
+    /**
+     * How long Redis grants no lock after a restart or a fail-over, so that holders can restore their leases: 1 s to
+     * 1 h, or zero for no pause. No TTL may be longer. Connecting throws an [InvalidArgumentException] for any other
+     * value, if the URL's `recovery_pause` differs, and for a pause on another store. Default: about 1 s, which limits
+     * no TTL.
+     */
+    public fun recoveryPause(pause: Duration): ClientOptions = with {
+        // Only zero may turn the pause off, so no other time is rounded to it.
+        copy(recoveryPause = if (pause.isNegative) -1 else wholeMillis(pause).coerceAtLeast(if (pause.isZero) 0 else 1))
+    }
+
+    /**
+     * Takes locks on a Redis that reports that it can't keep them, such as one with the eviction policy `allkeys-lru`.
+     * Two clients can then hold one lock. By default, each acquire on such a server throws an [UnsupportedException].
+     */
+    public fun dangerAcceptUnsafeServer(): ClientOptions = with { copy(dangerAcceptUnsafeServer = true) }
+
     /** Connects at the first use of a lock. URL and options are checked at once. */
     public fun lazy(): ClientOptions = with { copy(lazy = true) }
 

@@ -142,6 +142,11 @@ public class Lock private constructor(
         Lock(client, name, options) { sharedOptions(options, outage = 0) }
     }
 
+    /** Makes this lock a drop-in's, which accepts a server that can't keep it. Call it after all other options. */
+    @InternalFencelockApi
+    @JvmSynthetic
+    public fun forDropIn(): Lock = withFullFirstAttempt
+
     /**
      * Makes this lock expire at a fixed time, or at its [maxHold] if that is earlier. Call it after all other options,
      * and abandon the lease. More than 24 h needs an exclusive lock on Redis.

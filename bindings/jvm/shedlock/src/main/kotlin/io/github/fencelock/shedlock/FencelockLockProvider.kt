@@ -180,7 +180,7 @@ public class FencelockLockProvider private constructor(
         val renewedTtl = minOf(ttl ?: MAX_RENEWED_TTL, maxOf(MIN_TTL, configuration.lockAtMostFor))
         val keyName = prefix + name
         val lock = client.lock(keyName).group(groupOf(name)).run {
-            if (ttl == null) expireAfter(longestHold(configuration)) else ttl(renewedTtl)
+            if (ttl == null) expireAfter(longestHold(configuration)) else ttl(renewedTtl).forDropIn()
         }
         var lease: Lease? = null
         var registration: AutoCloseable? = null
@@ -189,7 +189,7 @@ public class FencelockLockProvider private constructor(
             lease = lock.tryAcquireBlocking().orElse(null) ?: return null
             if (ttl == null && client.isClosable()) {
                 registration = client.registerJob {
-                    client.lock("$keyName:running").group(AUX_GROUP).shared(true).ttl(renewedTtl)
+                    client.lock("$keyName:running").group(AUX_GROUP).shared(true).ttl(renewedTtl).forDropIn()
                 }
             }
             val usesGuard = ttl != null || !isOnRedis

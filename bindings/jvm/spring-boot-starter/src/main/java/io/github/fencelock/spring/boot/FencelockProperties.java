@@ -13,6 +13,11 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param prefix Text that is prepended to every lock's name.
  * @param connectTimeout How long connecting may take. Default 5 s.
  * @param responseTimeout How long the server may take to respond to a request. Default 5 s.
+ * @param recoveryPause How long Redis grants no lock after a restart or a fail-over, so that holders
+ *     can restore their leases: 1 s to 1 h, or 0 for no pause. No TTL may be longer. Default: about
+ *     1 s, which limits no TTL.
+ * @param dangerAcceptUnsafeServer Whether to take locks on a Redis that reports that it can't keep
+ *     them, such as one with the eviction policy allkeys-lru. Two clients can then hold one lock.
  * @param lazy Whether to connect at the first use of a lock, so the service starts without a server.
  * @param shutdownGrace How long held locks are renewed when the service stops, so work can finish.
  * @param tls Settings for TLS.
@@ -25,6 +30,8 @@ public record FencelockProperties(
     String prefix,
     Duration connectTimeout,
     Duration responseTimeout,
+    Duration recoveryPause,
+    boolean dangerAcceptUnsafeServer,
     @DefaultValue("true") boolean lazy,
     @DefaultValue("10s") Duration shutdownGrace,
     @DefaultValue Tls tls,

@@ -98,6 +98,12 @@ final class ManagedClient implements DisposableBean {
     if (properties.responseTimeout() != null) {
       options = options.responseTimeout(properties.responseTimeout());
     }
+    if (properties.recoveryPause() != null) {
+      options = options.recoveryPause(properties.recoveryPause());
+    }
+    if (properties.dangerAcceptUnsafeServer()) {
+      options = options.dangerAcceptUnsafeServer();
+    }
     if (properties.tls().serverName() != null) {
       options = options.tlsServerName(properties.tls().serverName());
     }
