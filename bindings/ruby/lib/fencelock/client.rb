@@ -47,6 +47,7 @@ module Fencelock
   end
 
   # Converts `recovery_pause`. {millis} would make a negative time zero, which turns the pause off.
+  # @api private
   def self.pause_millis(seconds)
     return if seconds.nil?
 
@@ -56,6 +57,7 @@ module Fencelock
   end
 
   # Ruby would take any text for true, also the "false" of an environment variable.
+  # @api private
   def self.check_danger(accept)
     return if [nil, true, false].include?(accept)
 
