@@ -4,7 +4,7 @@ use fencelock_conformance::backend::{Backend, UNUSED_TOKEN};
 use fencelock_conformance::lease::Lease;
 use fencelock_conformance::line::DriverError;
 use fencelock_conformance::runner::Scenario;
-use fencelock_conformance::stage::Stage;
+use fencelock_conformance::stage::{Stage, eventually};
 use fencelock_conformance::support::boot_nanos;
 
 use crate::time::{
