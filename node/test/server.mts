@@ -1,8 +1,10 @@
 // Test helpers: a private Redis server, and child processes for tests that end a process.
 
+import assert from "node:assert/strict";
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { createHash } from "node:crypto";
 import { once } from "node:events";
+import { readFileSync } from "node:fs";
 import { type AddressInfo, createServer, connect as dial } from "node:net";
 import { join } from "node:path";
 import { after, before, beforeEach } from "node:test";
@@ -42,6 +44,9 @@ export const RUNTIMES = join(
     process.env.CARGO_TARGET_DIR ?? join(PACKAGE, "../target"),
     "tools/runtimes/node_modules/.bin",
 );
+
+/** The script that a server has once its first recovery pause is over. */
+const PAUSE_SCRIPT = join(PACKAGE, "../core/src/protocol/redis/lua/pause.lua");
 
 let runningTest = "the set-up";
 const awaitedConditions = new Set<string>();
@@ -89,7 +94,7 @@ export function block(ms: number): void {
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 }
 
-/** Sends an inline command to a Redis, and returns the first line of the reply. */
+/** Sends a command to a Redis, inline or in RESP, and returns the first line of the reply. */
 export function sendCommand(port: number, command: string): Promise<string> {
     return new Promise((resolve, reject) => {
         const socket = dial(port, "127.0.0.1", () => socket.write(`${command}\r\n`));
@@ -124,8 +129,13 @@ export async function closedPort(): Promise<number> {
     return port;
 }
 
+/** Starts a Redis on a free port. Clients take it for one whose first recovery pause is over. */
 export async function startServer(...options: string[]): Promise<Server> {
-    return startServerAt(await closedPort(), ...options);
+    const started = await startServerAt(await closedPort(), ...options);
+    const script = readFileSync(PAUSE_SCRIPT);
+    const reply = await started.command(`*3\r\n$6\r\nSCRIPT\r\n$4\r\nLOAD\r\n$${script.length}\r\n${script}`);
+    assert.equal(reply, "$40", "the server has not loaded the script");
+    return started;
 }
 
 /** Starts a Redis on the given port, for example that of a server that the test has stopped. */
