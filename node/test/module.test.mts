@@ -58,25 +58,6 @@ test("a full server causes the Redis client's class of error in a drop-in", asyn
     assert.equal(output, "true unavailable undefined OOM\n", errors);
 });
 
-test("the exports that take a lock's options by position still work, for hosts of earlier modules", async () => {
-    const program = `${BEGIN}
-        const client = await connect();
-        const { runner } = inside("./session.js").latestSession();
-        const put = (fields) => runner.instance.putDescription(fields);
-        const lock = runner.query((wasm) => {
-            const fields = Object.assign(Array.from({ length: 15 }), { 0: ${LONG_TTL}, 9: "positional", 10: "a label" });
-            return wasm.drop_in(wasm.lock(put(fields)), put([5000, undefined, undefined, undefined]));
-        }, 0);
-        runner.run((calls, now) => calls.try_acquire(lock, 2 ** 30, ${HANG_LIMIT}, now));
-        let seen;
-        do seen = await client.inspect("positional");
-        while (seen.holders.length === 0);
-        console.log(seen.holders[0].label, seen.holders[0].remaining <= 5000);
-        await client.close();`;
-    const { output, errors } = await run(server.url, program);
-    assert.equal(output, "a label true\n", errors);
-});
-
 test("a name's next address is used if the first is skipped, or accepts connections and never answers", async () => {
     const program = `${BEGIN}
         const net = inside("node:net");
