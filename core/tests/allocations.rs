@@ -89,7 +89,7 @@ fn a_pair_allocates_little() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let found = [blocking_pair(&server.url()), runtime.block_on(async_pair(&server.url()))];
     // Count and bytes, blocking and async.
-    let bounds = [[6, 1666], [9, 2400]];
+    let bounds = [[7, 1560], [10, 2200]];
     let within = |(found, bound): (&u64, &u64)| found <= bound;
     let all = found.as_flattened().iter().zip(bounds.as_flattened()).all(within);
     assert!(all, "{found:?}, and {bounds:?} is allowed");

@@ -213,11 +213,11 @@ impl Machine {
     pub(super) fn handle_attempt_response(
         &mut self,
         caller: Caller,
-        claim: &Arc<Claim>,
+        claim: Arc<Claim>,
         response: Result<Response>,
     ) {
         // Ignore a stale response, whose caller has given up.
-        let Some(mut attempt) = self.take_attempt_in_flight(caller, claim) else { return };
+        let Some(mut attempt) = self.take_attempt_in_flight(caller, &claim) else { return };
         attempt.request_id = None;
         let response: Result<Answer> = match response {
             Ok(Response::Attempt(response)) => Ok(response),
@@ -246,6 +246,11 @@ impl Machine {
             Decision::Granted { grant, valid_until, maybe_in_flight } => {
                 let maybe_in_flight =
                     self.end_claimed_offer(caller, claim.token) || maybe_in_flight;
+                // The lease adds its grant to the claim, which it would have to copy if shared.
+                drop(claim);
+                if let Some(waiter) = attempt.waiter {
+                    self.waits.table.remove(waiter);
+                }
                 let lease = self.create_lease(
                     &attempt.lock,
                     attempt.claim,
@@ -253,9 +258,6 @@ impl Machine {
                     valid_until,
                     maybe_in_flight,
                 );
-                if let Some(waiter) = attempt.waiter {
-                    self.waits.table.remove(waiter);
-                }
                 self.handle_lock_outcome(caller, Ok(Some(lease)));
             }
             Decision::Busy { withdraw } => {
