@@ -443,7 +443,8 @@ impl Stage {
             Some(store) => store
                 .number("SELECT (SELECT count(*) FROM lock) + (SELECT count(*) FROM waiter)", [])
                 .unwrap_or(0),
-            None => self.keys().len().try_into().unwrap_or(i64::MAX),
+            // Connecting is enough to write the memo of the recovery pause.
+            None => self.keys().iter().map(|key| i64::from(!key.ends_with("}pause:fl:w"))).sum(),
         };
         assert_eq!(rows, 0, "a lock was acquired or waited for");
     }

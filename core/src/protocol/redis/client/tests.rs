@@ -10,6 +10,7 @@ use crate::base::token::Token;
 use crate::base::url::{self, Url};
 use crate::protocol::lane::{Closing, LaneEnd, LaneReport, LaneSource};
 use crate::protocol::redis::resp::{Received, decode};
+use crate::protocol::redis::scripts;
 use crate::protocol::{Claim, Failure, Input, Protocol, Scope, Signal};
 
 /// A client with a fake driver and server, and the events that these did not consume.
@@ -120,7 +121,7 @@ impl TestDriver {
             let Ok(Received::Reply(command)) = received else { panic!("{received:?}") };
             let name = command.list().unwrap()[0].text().unwrap();
             self.commands.push(name.to_owned());
-            let has_source = |part| command.list().unwrap()[1].text().unwrap().contains(part);
+            let has_source = |part: &str| command.list().unwrap()[1].text().unwrap().contains(part);
             let subscribers = format!(":{}\r\n", self.subscribers);
             let reply = match name {
                 "HELLO" | "CLIENT" if self.hangs_up_at(name) => {
@@ -130,6 +131,8 @@ impl TestDriver {
                 }
                 "SUBSCRIBE" | "SSUBSCRIBE" => ">3\r\n+subscribe\r\n+c\r\n:1\r\n",
                 "CLUSTER" => "*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n$1\r\nh\r\n:1\r\n",
+                // The server's first recovery pause is over.
+                "EVALSHA" if has_source(&scripts::pause(false).sha1) => "*3\r\n:0\r\n:0\r\n+-\r\n",
                 "EVALSHA" => "-ERR the test runs no scripts\r\n",
                 "EVAL"
                     if ["-- extend", "-- expire", "-- acquire", "-- inspect"]
@@ -169,8 +172,9 @@ fn the_first_acquire_follows_two_round_trips_for_the_login_and_the_checks() {
     let request = Request::Attempt { claim: claim.into(), queue: false };
     driver.client.submit(1, request, driver.now + Duration::from_secs(5), driver.now);
     driver.settle();
-    assert!(driver.has_sent("AUTH") && driver.has_sent("SUBSCRIBE"), "{:?}", driver.commands);
-    assert_eq!(driver.commands[driver.commands.len() - 2..], ["INFO", "EVAL"]);
+    let checks = ["AUTH", "SUBSCRIBE", "INFO", "EVALSHA"];
+    assert!(checks.iter().all(|it| driver.has_sent(it)), "{:?}", driver.commands);
+    assert_eq!(driver.commands.last().unwrap(), "EVAL");
     assert_eq!(driver.round_trips, 3, "{:?}", driver.commands);
 }
 
@@ -273,7 +277,7 @@ fn a_proxy_that_hangs_up_at_hello_gets_only_scripts() {
         "{:?}",
         driver.events
     );
-    assert_eq!(driver.commands, ["HELLO", "PING", "HELLO", "PING", "HELLO", "PING", "HELLO"]);
+    assert_eq!(driver.commands.join(" "), "HELLO PING HELLO PING HELLO PING HELLO EVALSHA");
 }
 
 #[test]
