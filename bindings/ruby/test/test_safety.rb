@@ -2,6 +2,7 @@
 
 require_relative "servers"
 require "active_record"
+require "fencelock/job_lock"
 require "fencelock/with_advisory_lock"
 
 Fencelock.logger = nil
@@ -31,6 +32,12 @@ class TestSafety < Minitest::Test
     [*[-1, 0.5, false].map { [:recovery_pause, _1] }, [:danger_accept_unsafe_server, "false"]].each do |option, value|
       assert_match option.to_s, assert_raises(Fencelock::InvalidArgumentError) { connect(option => value) }.message
     end
+  end
+
+  def test_a_unique_job_works_on_an_evicting_server
+    job = Fencelock::JobLock.new(connect, name, "1", strategy: :until_and_while_executing)
+    assert job.enqueue(0)
+    assert job.run("#{name}:run", fetched: false) { assert_predicate Fencelock.job_lease, :held? }
   end
 
   def test_with_advisory_lock_works_on_an_evicting_server

@@ -232,7 +232,7 @@ module Fencelock
     end
 
     def queued_lock(seconds, push)
-      @client.lock(@name, ttl: [seconds, push].min, renew: false, label: label(queued_state), group: "jobs")
+      job_lock(@name, ttl: [seconds, push].min, renew: false, label: label(queued_state))
     end
 
     # Returns the lock's holder if it is this job in one of these states. With `foreign`, another library counts too.
@@ -305,8 +305,11 @@ module Fencelock
 
     def running_lock(name, **options)
       max_hold = [@ttl, 0.05].max
-      @client.lock(name, ttl: RUNNING_TTL, max_hold:, label: label("running"), group: "jobs", **options)
+      job_lock(name, ttl: RUNNING_TTL, max_hold:, label: label("running"), **options)
     end
+
+    # Like the replaced gems, a job accepts a server that may evict its lock.
+    def job_lock(name, **options) = @client.lock(name, group: "jobs", **options).with_full_first_attempt
 
     def acquire_within(lock, timeout)
       timeout.is_a?(Numeric) && timeout.zero? ? lock.try_acquire : lock.acquire(timeout:)
