@@ -502,21 +502,26 @@ impl<'a> Call<'a> {
         Ok(Reply::Array(reply))
     }
 
-    /// Supports only `ZRANGE key from +inf BYSCORE [LIMIT 0 count WITHSCORES]`.
+    /// Supports only `ZRANGE key from until BYSCORE [LIMIT 0 count [WITHSCORES]]`.
     fn zrange_by_score(&mut self) -> Outcome {
-        let words: Vec<_> = (3..self.args.len()).map(|at| self.word(at)).collect();
+        let words: Vec<_> = (4..self.args.len()).map(|at| self.word(at)).collect();
         let words: Vec<&[u8]> = words.iter().map(|word| &word[..]).collect();
+        let limit = |count| integer(count).map(|it| usize::try_from(it).unwrap_or(usize::MAX));
         let (count, scored) = match words[..] {
-            [b"+INF", b"BYSCORE"] => (usize::MAX, false),
-            [b"+INF", b"BYSCORE", b"LIMIT", b"0", count, b"WITHSCORES"] => {
-                (usize::try_from(integer(count)?).unwrap_or(usize::MAX), true)
-            }
+            [b"BYSCORE"] => (usize::MAX, false),
+            [b"BYSCORE", b"LIMIT", b"0", count] => (limit(count)?, false),
+            [b"BYSCORE", b"LIMIT", b"0", count, b"WITHSCORES"] => (limit(count)?, true),
             _ => return Err(self.unsupported()),
         };
-        let from = integer(&self.args[2])?;
+        let bound = |at: usize| match &self.word(at)[..] {
+            b"-INF" => Ok(i64::MIN),
+            b"+INF" => Ok(i64::MAX),
+            number => integer(number),
+        };
+        let scores = bound(2)?..=bound(3)?;
         let zset = self.zset()?.map_or(&[][..], |zset| zset);
         let mut reply = Vec::new();
-        for (score, member) in zset.iter().filter(|(score, _)| *score >= from).take(count) {
+        for (score, member) in zset.iter().filter(|(score, _)| scores.contains(score)).take(count) {
             reply.push(Reply::Text(member.clone()));
             if scored {
                 reply.push(Reply::text(score.to_string().as_bytes()));

@@ -87,6 +87,20 @@ impl Scripts {
         Self::compile(&texts)
     }
 
+    /// Compiles the scripts as a server gets them that may evict keys, but without the correlation id.
+    /// They have the hashes of the plain scripts, and take the guard's two further arguments. `change`
+    /// may plant a bug, as in [`with`](Self::with).
+    pub fn guarded(change: impl Fn(&str, &str) -> String) -> Self {
+        let unmarked = |script: model::Script| {
+            let rest = script.guarded.split_once("local function run_script()\n");
+            match rest.and_then(|(_, rest)| rest.rsplit_once("end\nlocal reply = run_script()")) {
+                Some((body, _)) => (script, change(script.name, body)),
+                None => panic!("the script {} has an unknown wrapper", script.name),
+            }
+        };
+        Self::compile(&model::scripts().map(unmarked))
+    }
+
     fn compile(texts: &[(model::Script, String)]) -> Self {
         let session = Rc::new(RefCell::new(ScriptRun::default()));
         let result = prepare(&session).and_then(|lua| {

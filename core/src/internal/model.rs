@@ -83,6 +83,10 @@ pub struct Script {
     pub sent: &'static str,
     /// The hash of `sent`.
     pub sent_sha1: &'static str,
+    /// The source as clients send it to a server that may evict keys.
+    pub guarded: &'static str,
+    /// The hash of `guarded`.
+    pub guarded_sha1: &'static str,
     /// Whether the correlation id is the call's last argument. Otherwise it is the first.
     pub is_numbered: bool,
 }
@@ -117,8 +121,15 @@ pub fn scripts() -> [Script; 20] {
         sha1: &script.plain.sha1,
         sent: &script.marked.source,
         sent_sha1: &script.marked.sha1,
+        guarded: &script.guarded().source,
+        guarded_sha1: &script.guarded().sha1,
         is_numbered: script.is_numbered,
     })
+}
+
+/// Returns the source of the script that a server has once its first recovery pause is over.
+pub fn pause_script() -> &'static str {
+    &scripts::pause(false).source
 }
 
 /// Returns the error for a request on a broken connection. `sent` is true if the server may have
