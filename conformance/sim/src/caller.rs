@@ -35,6 +35,8 @@ use crate::world::Context;
 pub(crate) const RESPONSE_TIMEOUT: Duration = ms(5_000);
 /// What a holder adds to a fixed expiry.
 const ADDITION: Duration = ms(500);
+/// A call waits for the default recovery pause if at most this much of it is left.
+const AWAITED_PAUSE: Duration = ms(1_200);
 /// How long after its time limit a call may end.
 const SLACK: Duration = ms(1_000);
 
@@ -412,6 +414,7 @@ impl Caller {
             began,
             returned: cx.io.now,
             until: process.true_time(moment + remaining),
+            left_at: Duration::MAX,
             stale_renewals: 0,
             backing: Backing {
                 id: cx.deployment.entry_id(&process.client.owner_token(lease)),
@@ -458,6 +461,8 @@ impl Caller {
             cx.history.marked_jobs.insert(self.lock_name());
             if let Some(period) = self.period() {
                 periodic::marking(self.id, period, cx);
+            } else {
+                cx.history.markings.push((self.id.client, self.lock_name(), now));
             }
             return process.client.mark_done(lease, call, moment);
         }
@@ -519,7 +524,7 @@ impl Caller {
         }
         cx.io.note(|| format!("{} drops its lease of {lock}", self.id));
         process.client.discard(*lease, process.moment(cx.io.now));
-        cx.history.abandoned(self.id, lock);
+        cx.history.abandoned(self.id, lock, cx.io.now);
         cx.history.acquires.end(self.id, End::Abandoned, cx.io.now);
         self.leases.clear();
         true
@@ -546,6 +551,19 @@ impl Caller {
             for pause in cx.io.disturbances.affecting(subject, self.called, now) {
                 if pause.delays_jobs {
                     call.deadline = call.deadline.max(pause.until + RESPONSE_TIMEOUT * 3 + SLACK);
+                }
+            }
+        }
+        // An acquire that would fail shortly before the default pause ends tries again after it.
+        if let (Step::Acquire, Some((task, _)), Some(call)) =
+            (self.step, &self.task, &mut self.call)
+        {
+            let subject = Subject { client: self.id.client, lock: &task.names[0], shard: None };
+            let requests = u32::try_from(task.names.len()).unwrap_or(1) + u32::from(task.is_job());
+            for pause in cx.io.disturbances.affecting(subject, self.called, now) {
+                if pause.delays_acquires && pause.until <= now + AWAITED_PAUSE + SLACK {
+                    let last_try = AWAITED_PAUSE + RESPONSE_TIMEOUT * requests;
+                    call.deadline = call.deadline.max(pause.until + last_try + SLACK);
                 }
             }
         }

@@ -5,7 +5,7 @@
 pub enum Defect {
     /// Redis runs a script with a part replaced.
     Script {
-        /// The script's name.
+        /// The script's name, or `guard` for all scripts.
         name: &'static str,
         /// The part that is replaced.
         from: &'static str,

@@ -64,8 +64,8 @@ pub trait Deployment {
         None
     }
 
-    /// Adds `recovery_pause` to the URL, on Redis.
-    fn enable_recovery_pause(&mut self, _has_older_client: bool) {}
+    /// Applies the features that are settings of the servers or of the URL.
+    fn configure(&mut self, _features: &[Feature]) {}
 
     /// Makes the servers require the rotating password.
     fn require_login(&mut self) {}

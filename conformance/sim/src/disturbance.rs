@@ -12,6 +12,9 @@ const AFTERMATH: Duration = ms(6_500);
 /// round trips of a new connection.
 pub(crate) const RETRY_TIME: Duration = ms(1_300);
 
+/// How long an undisturbed client takes to restore its leases on a server that it can reach.
+const RESTORE_TIME: Duration = ms(200);
+
 /// The effects of one fault. The default has none, and applies to all clients and locks.
 #[derive(Clone, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "a fault can have any combination of effects")]
@@ -70,11 +73,21 @@ pub struct Disturbance {
     pub breaks_fencing: bool,
     /// Whether releases succeed all the same, as on a full Redis.
     pub spares_releases: bool,
-    /// Whether Redis forgets leases, which their holders restore in a recovery pause. Only a lock
-    /// with a fixed expiry may be lost, or have two holders.
+    /// Whether Redis forgets leases and done markers, which their clients restore in a recovery
+    /// pause. A lock with a fixed expiry may be lost, or have two holders.
     pub needs_reclaims: bool,
+    /// By when a client must be back for that.
+    pub restores_until: Duration,
+    /// The clients that were back by then, each with the time of its return.
+    pub returns: Vec<(usize, Duration)>,
+    /// Whether that pause outlasts every lease, so that also a late holder overlaps no other.
+    pub outlasts_leases: bool,
+    /// Whether Redis evicts keys that have an expiry. Only a lock with a fixed expiry may be lost.
+    pub evicts: bool,
     /// Whether this is a client's recovery pause on Redis.
     pub pauses_grants: bool,
+    /// Whether that is the default pause, whose end a call waits for instead of failing.
+    pub delays_acquires: bool,
     /// Whether this is a recovery pause on any backend, whose end a periodic job waits for.
     pub delays_jobs: bool,
     /// Whether a lease may not be restorable in that pause. It must still overlap no other.
@@ -171,6 +184,25 @@ impl Disturbances {
             }
         }
         start + bound
+    }
+
+    /// Whether another fault may have kept the subject's client from restoring in time what the
+    /// servers have forgotten in a `loss`. A client that is late without such a fault has no excuse.
+    pub(crate) fn is_late_after(&self, loss: &Disturbance, subject: Subject<'_>) -> bool {
+        // Before it knows the map, a client may ask any node of a cluster.
+        let subject = Subject { shard: None, ..subject };
+        let returns = loss.returns.iter().filter(|(client, _)| *client == subject.client);
+        let back_at = returns.map(|(_, at)| *at).max();
+        self.affecting(subject, loss.from, loss.restores_until).any(|one| {
+            let lasts = one.blocks_connections || one.leaves_dead_connections;
+            let end = one.until.max(one.from + one.outage).saturating_add(RETRY_TIME);
+            // An attempt to connect that has begun in the fault may have to time out.
+            let end = if one.blocks_connections { end.saturating_add(AFTERMATH) } else { end };
+            !std::ptr::eq(one, loss)
+                && (lasts || one.fails_requests || !one.outage.is_zero())
+                && back_at.is_none_or(|at| at <= one.until)
+                && loss.restores_until < end.saturating_add(RESTORE_TIME)
+        })
     }
 
     /// Whether a second fault hit within the last `ttl`, while the subject's client was replacing a

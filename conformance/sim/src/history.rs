@@ -74,6 +74,9 @@ pub(crate) struct Holding {
     pub(crate) returned: Duration,
     /// Until when, in true time, the holder relies on the lease.
     pub(crate) until: Duration,
+    /// Since when no client would restore the lease, as it is dropped or detached, or its process
+    /// has ended; `Duration::MAX` until then.
+    pub(crate) left_at: Duration,
     /// How often the lease was renewed after a later caller had got the lock.
     pub(crate) stale_renewals: u8,
     pub(crate) backing: Backing,
@@ -85,7 +88,8 @@ impl Holding {
     }
 
     /// Separates the lease from its caller, who can no longer be notified.
-    fn abandon(&mut self) {
+    fn abandon(&mut self, now: Duration) {
+        self.left_at = self.left_at.min(now);
         (self.caller.index, self.backing.is_notified) = (NO_CALLER, false);
     }
 
@@ -105,6 +109,17 @@ impl Holding {
         let mut faults = io.disturbances.affecting(self.subject(), self.earliest_grant(), io.now);
         faults.any(|one| {
             one.needs_reclaims && self.ttl.is_some_and(|ttl| self.until <= one.from + ttl)
+        }) && !self.may_be_forgotten(io)
+    }
+
+    /// Whether Redis may have lost the lease for good, although it protects others in that fault.
+    fn may_be_forgotten(&self, io: &Io) -> bool {
+        let mut faults = io.disturbances.affecting(self.subject(), self.earliest_grant(), io.now);
+        faults.any(|one| {
+            let is_left = || self.left_at < one.restores_until;
+            let is_late = || io.disturbances.is_late_after(one, self.subject());
+            one.evicts && self.ttl.is_none()
+                || one.needs_reclaims && !one.outlasts_leases && (is_left() || is_late())
         })
     }
 
@@ -119,6 +134,8 @@ impl Holding {
         let has_fixed_expiry = self.ttl.and(other.ttl).is_none();
         let mut faults = io.disturbances.affecting(self.subject(), from, io.now);
         faults.any(|one| one.breaks_exclusion || one.needs_reclaims && has_fixed_expiry)
+            || self.may_be_forgotten(io)
+            || other.may_be_forgotten(io)
     }
 }
 
@@ -139,6 +156,8 @@ pub(crate) struct Waiting {
 /// A tick that was marked as done.
 #[derive(Clone, Copy, Debug)]
 struct FinishedJob {
+    /// The client that marked it.
+    client: usize,
     /// When the call that marked it began, and when it ended.
     requested: Duration,
     confirmed: Duration,
@@ -157,6 +176,10 @@ pub(crate) struct History {
     pub(crate) lingering: BTreeSet<(usize, Rc<str>)>,
     /// The finished jobs, by the name of their lock.
     finished_jobs: BTreeMap<Rc<str>, FinishedJob>,
+    /// When each client has begun to mark a tick as done. It restores only its latest one.
+    pub(crate) markings: Vec<(usize, Rc<str>, Duration)>,
+    /// When a client's process has ended or begun to close, and so restores no done marker.
+    exits: Vec<(usize, Duration)>,
     pub(crate) periodic: Periodic,
     pub(crate) tally: Tally,
     /// The jobs that a caller has begun to mark as done.
@@ -215,25 +238,27 @@ impl History {
     }
 
     /// Records that a caller has dropped a lease, whose work may go on until the lease ends.
-    pub(crate) fn abandoned(&mut self, caller: CallerId, lock: &str) {
+    pub(crate) fn abandoned(&mut self, caller: CallerId, lock: &str, now: Duration) {
         if let Some(mut holding) = self.ended(caller, lock) {
-            holding.abandon();
+            holding.abandon(now);
             self.holdings.push(holding);
         }
     }
 
     /// Records that a client begins to close, which ends its waits, and the session of its dropped
     /// leases.
-    pub(crate) fn closing(&mut self, client: usize) {
+    pub(crate) fn closing(&mut self, client: usize, now: Duration) {
+        self.exits.push((client, now));
         self.waiters.retain(|caller, _| caller.client != client);
         self.holdings.retain(|holding| holding.caller != CallerId { client, index: NO_CALLER });
     }
 
     /// Records the end of a client's process. Its last writes may still be on their way, so its
     /// leases count until they end.
-    pub(crate) fn forget_client(&mut self, client: usize) {
+    pub(crate) fn forget_client(&mut self, client: usize, now: Duration) {
+        self.exits.push((client, now));
         for holding in self.holdings.iter_mut().filter(|holding| holding.caller.client == client) {
-            holding.abandon();
+            holding.abandon(now);
         }
         self.waiters.retain(|caller, _| caller.client != client);
         self.periodic.forget_client(client);
@@ -241,11 +266,50 @@ impl History {
 
     pub(crate) fn job_finished(
         &mut self,
-        lock: Rc<str>,
+        (client, lock): (usize, Rc<str>),
         (requested, confirmed): (Duration, Duration),
         was_lost: bool,
     ) {
-        self.finished_jobs.insert(lock, FinishedJob { requested, confirmed, was_lost });
+        self.finished_jobs.insert(lock, FinishedJob { client, requested, confirmed, was_lost });
+    }
+
+    /// Whether a fault may cost the done marker that the subject's client has written after `since`.
+    pub(crate) fn may_cost_marker(
+        &self,
+        fault: &Disturbance,
+        (subject, since): (Subject<'_>, Duration),
+        io: &Io,
+    ) -> bool {
+        let has_exited = |&(client, at): &(usize, Duration)| {
+            client == subject.client && (since..=fault.restores_until).contains(&at)
+        };
+        let is_restored = || {
+            fault.needs_reclaims
+                && !self.exits.iter().any(has_exited)
+                && !io.disturbances.is_late_after(fault, subject)
+        };
+        fault.breaks_exclusion || fault.loses_data && !is_restored()
+    }
+
+    /// Whether the servers may lack a finished tick's marker because of a fault since a moment.
+    fn may_lack_marker(&self, job: &FinishedJob, lock: &str, since: Duration, io: &Io) -> bool {
+        // The marker may be on another shard than the job's lock.
+        let subject = Subject { client: job.client, lock, shard: None };
+        let is_replaced_by = |time: Duration| {
+            self.markings.iter().any(|(client, other, at)| {
+                // A call that has begun earlier can end later.
+                let is_later = *at >= job.requested
+                    || self.finished_jobs.get(other).is_none_or(|it| it.confirmed >= job.requested);
+                *client == job.client && **other != *lock && is_later && *at <= time
+            })
+        };
+        let of_any_client = |one: &&Disturbance| {
+            one.overlaps(since, io.now) && one.lock.as_ref().is_none_or(|own| own == lock)
+        };
+        io.disturbances.0.iter().filter(of_any_client).any(|one| {
+            self.may_cost_marker(one, (subject, job.requested), io)
+                || one.loses_data && is_replaced_by(one.restores_until)
+        })
     }
 
     /// Checks that a job which is reported as busy or timed out had not finished when its caller
@@ -260,12 +324,13 @@ impl History {
         let Some(job) = self.finished_jobs.get(lock).filter(|job| job.confirmed <= began) else {
             return self.tally.count("tick: busy, and not finished");
         };
-        let subject = Subject { client: caller.client, lock, shard: None };
-        let mut faults = io.disturbances.affecting(subject, job.requested, io.now);
-        if faults.any(|one| one.loses_data || one.breaks_exclusion) {
+        // A lookup in a recovery pause may come before the marker is restored.
+        let is_restoring = |one: &Disturbance| one.needs_reclaims && one.overlaps(began, io.now);
+        if self.may_lack_marker(job, lock, job.requested, io)
+            || io.disturbances.0.iter().any(is_restoring)
+        {
             return self.tally.count("tick: busy, excused by lost data");
         }
-        drop(faults);
         io.fail(Rule::JobRunsOnce, Some(lock), format!("{caller} finds the finished {lock} busy"));
     }
 
@@ -276,11 +341,7 @@ impl History {
             return;
         }
         let from = job.requested.min(holding.began);
-        // The note of a finished job may be on another shard than the job's lock.
-        let subject = Subject { shard: None, ..holding.subject() };
-        let mut faults = io.disturbances.affecting(subject, from, io.now);
-        if !faults.any(|one| one.loses_data || one.breaks_exclusion) {
-            drop(faults);
+        if !self.may_lack_marker(job, &holding.lock, from, io) && !holding.may_be_forgotten(io) {
             let message = format!("{} runs the finished job {}", holding.caller, holding.lock);
             io.fail(Rule::JobRunsOnce, Some(&holding.lock), message);
         }

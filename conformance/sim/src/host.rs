@@ -277,7 +277,7 @@ impl Host {
             cx.io.network.send(socket, Direction::ToNode, Payload::Close, cx.io.now);
         }
         self.callers.clear();
-        cx.history.forget_client(self.number);
+        cx.history.forget_client(self.number, cx.io.now);
         cx.history.acquires.exit(self.number, false, cx.io.now);
         self.next = restart.max(self.paused_until);
     }
@@ -463,7 +463,7 @@ impl Host {
             process.close_at = Duration::MAX;
             process.closing = Some((call, now + grace + CLOSE_TIME));
             process.grace_end = now + grace * 98 / 100;
-            cx.history.closing(self.number);
+            cx.history.closing(self.number, now);
             cx.history.acquires.begin_grace(self.number, process.grace_end);
             process.client.close(call, grace, moment);
         }

@@ -21,7 +21,8 @@ sim --seed SEED [--backend NAME] [--timeline]                      repeats one r
 --keep-going  does not shrink a failure, and continues the search
 --extras      runs only the seeds with adoptions, credentials, watches or a long outage
 --periodic    runs only the seeds with a periodic job
---pause       runs only the seeds with recovery_pause
+--pause       runs only the seeds with recovery_pause=10s
+--eviction    runs only the seeds whose Redis evicts keys
 --sets        runs only the seeds in which most acquires have several locks
 --load NAME   tests flow control: PileUp overloads slow servers, SmallWindow a window of 1
 --threads N   searches on this many threads
@@ -89,6 +90,7 @@ fn parse() -> Result<Options, String> {
             "--extras" => options.needs_extras = true,
             "--periodic" => options.needed_feature = Some(Feature::Periodic),
             "--pause" => options.needed_feature = Some(Feature::RecoveryPause),
+            "--eviction" => options.needed_feature = Some(Feature::Eviction),
             "--sets" => options.needed_feature = Some(Feature::Sets),
             "--help" => return Err("Runs fencelock's client under simulated faults.".to_owned()),
             _ => return Err(format!("unknown option {word}")),

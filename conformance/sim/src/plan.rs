@@ -109,10 +109,18 @@ pub enum Feature {
     Periodic,
     /// Callers that try their lock once more, right after they have given up their acquire.
     TryAfterCancel,
-    /// Clients of Redis with `recovery_pause`.
+    /// Clients of Redis with `recovery_pause=10s`, in place of the default pause.
     RecoveryPause,
     /// A further client without that option, whose cancels hand locks over in the pause.
     OlderClient,
+    /// Clients of Redis with `recovery_pause=0`.
+    NoPause,
+    /// Servers of Redis that have yet to make their first pause.
+    FirstPause,
+    /// A user of Redis who may not run `INFO`.
+    NoInfo,
+    /// Servers of Redis with the policy `volatile-lru`, which the fault `evict` needs.
+    Eviction,
     /// Clients with a window of one request; see [`Load::SmallWindow`].
     SmallWindow,
 }
@@ -240,6 +248,7 @@ impl Plan {
         .with_periodic_job(profile.unsupported)
         .with_connection_faults()
         .with_recovery_pause()
+        .with_eviction()
         .with_sets()
     }
 
@@ -295,20 +304,42 @@ impl Plan {
         self
     }
 
-    /// Gives a third of the plans for Redis the option `recovery_pause`, and faults that lose leases.
+    /// Lets a quarter of the plans for Redis evict keys.
+    fn with_eviction(mut self) -> Self {
+        let mut rng = Rng::new(self.seed, 14);
+        if matches!(self.backend.name, "redis" | "sentinel" | "cluster" | "proxy") && rng.one_in(4)
+        {
+            self.features.push(Feature::Eviction);
+            for _ in 0..rng.pick(&[3, 10, 40]) {
+                self.add_fault("evict", 0..1, &mut rng);
+            }
+        }
+        self
+    }
+
+    /// Chooses the recovery pause of a plan for Redis, and gives half of the plans further faults that
+    /// lose leases.
     fn with_recovery_pause(mut self) -> Self {
         let names: &[&str] = match self.backend.name {
             "redis" => &["restart-empty", "restart-stale"],
             "sentinel" => &["restart-empty", "restart-stale", "fail-over-crashed", "fail-back"],
             "cluster" => &["restart-empty", "restart-stale", "fail-over-crashed"],
+            "proxy" => &[],
             _ => return self,
         };
-        let mut rng = Rng::new(self.seed, 11);
-        if !rng.one_in(3) {
+        let (mut rng, mut settings) = (Rng::new(self.seed, 11), Rng::new(self.seed, 13));
+        let (may_be_fixed, has_older_client) = (rng.one_in(3) && !names.is_empty(), rng.one_in(3));
+        if may_be_fixed && settings.one_in(2) {
+            self.features.push(Feature::RecoveryPause);
+            self.features.extend(has_older_client.then_some(Feature::OlderClient));
+        } else {
+            self.features.extend(settings.one_in(10).then_some(Feature::NoPause));
+            self.features.extend(settings.one_in(3).then_some(Feature::FirstPause));
+            self.features.extend(settings.one_in(5).then_some(Feature::NoInfo));
+        }
+        if names.is_empty() || !may_be_fixed && !settings.one_in(4) {
             return self;
         }
-        self.features.push(Feature::RecoveryPause);
-        self.features.extend(rng.one_in(3).then_some(Feature::OlderClient));
         for _ in 0..rng.number(1..4) {
             let fault = self.add_fault(rng.pick(names), 20..rng.pick(&[300, 3_000]), &mut rng);
             let name = if fault.name.starts_with("restart") { "snapshot" } else { "cut-replica" };

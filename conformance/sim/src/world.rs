@@ -118,9 +118,7 @@ impl<'a> World<'a> {
         if plan.has(Feature::Credentials) {
             deployment.require_login();
         }
-        if plan.has(Feature::RecoveryPause) {
-            deployment.enable_recovery_pause(plan.has(Feature::OlderClient));
-        }
+        deployment.configure(&plan.features);
         Self {
             plan,
             profile: deployment.profile(),

@@ -2,7 +2,9 @@
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "a test names the seed that has found its bug")]
 
+mod default_pause;
 mod directed;
+mod eviction;
 mod invariants;
 mod kubernetes;
 mod late_requests;

@@ -12,7 +12,7 @@ const STALE_RESTART: &[(&str, u64)] =
     &[("snapshot", 2), ("restart-stale", 0), ("flush-scripts", 8)];
 
 /// Begins each partition just before the fault that precedes it, so that a holder misses that fault.
-fn with_early_partitions(mut plan: Plan) -> Plan {
+pub(crate) fn with_early_partitions(mut plan: Plan) -> Plan {
     for fault in plan.faults.iter_mut().filter(|fault| fault.name == "partition") {
         fault.at = fault.at.saturating_sub(ms(1));
     }

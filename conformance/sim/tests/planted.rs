@@ -105,7 +105,7 @@ fn finds_an_is_held_that_reads_a_stale_clock() {
 #[test]
 fn finds_a_release_on_a_lane_that_has_broken_unnoticed() {
     let plans = plans("redis", &[Feature::Lanes], &[("close-idle-lanes", 50)])
-        .map(|plan| each_second("evict", plan));
+        .map(|plan| each_second("delete-key", plan));
     let bug = Bug::Client(PlantedBug::LaneNotChecked);
     assert_finds(bug, Rule::LossIsReported, plans);
 }

@@ -51,8 +51,8 @@ fn finds_a_try_that_gets_a_part_of_its_set() {
 
 #[test]
 fn finds_a_set_that_passes_a_waiter() {
-    // After an eviction, a lock is free although it has waiters.
-    let plans = plans("redis", &[Feature::Sets], &[]).map(|plan| each_second("evict", plan));
+    // After a deletion, a lock is free although it has waiters.
+    let plans = plans("redis", &[Feature::Sets], &[]).map(|plan| each_second("delete-key", plan));
     let bug = Bug::Script("acquire_set", "call('EXISTS', L, Q) > 0", "call('EXISTS', L) > 0");
     assert_finds(bug, Rule::Order, plans);
 }

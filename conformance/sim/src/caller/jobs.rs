@@ -97,7 +97,7 @@ impl Caller {
         cx.io.note(|| format!("{} has marked {lock} as done", self.id));
         match self.period() {
             Some(period) => periodic::succeeded(self.id, period, !is_lost, cx),
-            None => cx.history.job_finished(lock, (called, cx.io.now), is_lost),
+            None => cx.history.job_finished((self.id.client, lock), (called, cx.io.now), is_lost),
         }
     }
 }

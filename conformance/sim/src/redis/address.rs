@@ -11,7 +11,9 @@ impl Redis {
     /// Sends new connections to an empty server. The old one runs `until` a moment.
     pub(super) fn move_address(&mut self, until: Duration) {
         let old = std::mem::replace(&mut self.shards[0].primary, self.servers.len());
-        self.servers.push(Server::new(0, true));
+        let mut server = Server::new(0, true);
+        server.forget_scripts();
+        self.servers.push(server);
         self.timers.push((until, Timer::ShutDown(old)));
     }
 

@@ -47,6 +47,9 @@ impl Redis {
                 self.session(id).is_resp3 |= !version.is_empty();
                 self.hello(node)
             }
+            [b"INFO", ..] if !self.has_info => {
+                Reply::error("NOPERM this user has no permissions to run the 'info' command")
+            }
             [b"INFO", ..] => Reply::text(self.info(node, io.now)),
             [b"CLIENT", b"INFO"] => Reply::text(format!("id={id} addr={}\n", client_address(id))),
             [b"CLIENT", b"TRACKING", ..] => {
@@ -80,8 +83,9 @@ impl Redis {
     pub(super) fn info(&self, node: NodeId, now: Duration) -> String {
         let (mode, replicas) = (self.mode(), usize::from(self.replica_of(node).is_some()));
         let role = if self.servers[node].is_primary { "master" } else { "slave" };
+        let (limit, policy) = if self.may_evict { (1, "volatile-lru") } else { (0, "noeviction") };
         format!(
-            "redis_mode:{mode}\r\nmaxmemory:0\r\nmaxmemory_policy:noeviction\r\n\
+            "redis_mode:{mode}\r\nmaxmemory:{limit}\r\nmaxmemory_policy:{policy}\r\n\
              role:{role}\r\nconnected_slaves:{replicas}\r\n{}",
             self.servers[node].history.info(node, now)
         )
@@ -99,11 +103,13 @@ impl Redis {
         match *words {
             [b"SUBSCRIBE", channel] => {
                 self.servers[node].clients.insert(io.network.socket(id).client);
+                self.note_return(io, id, node, channel);
                 self.servers[node].keyspace.subscribe(id, channel);
                 self.session(id).channels.insert(channel.to_vec());
                 confirmation("subscribe", channel, self.session(id).channels.len())
             }
             [b"SSUBSCRIBE", channel] => {
+                self.note_return(io, id, node, channel);
                 self.servers[node].keyspace.subscribe_shard(id, channel);
                 self.session(id).shard_channels.insert(channel.to_vec());
                 confirmation("ssubscribe", channel, self.session(id).shard_channels.len())

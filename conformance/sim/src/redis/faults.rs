@@ -26,7 +26,7 @@ const NAMES: [&str; 19] = [
     "expire-logins",
     "late-errors",
     "full-memory",
-    "evict",
+    "delete-key",
     "clock-back",
     "clock-forward",
     "clock-jumps",
@@ -37,7 +37,7 @@ const NAMES: [&str; 19] = [
     "move-slot",
     "move-slot",
 ];
-/// The locks that are evicted, and whose slots move.
+/// The locks whose keys are deleted, and whose slots move.
 pub(super) const VICTIMS: [&str; 6] = ["alpha", "beta", "gamma", "catalog", "pool", "leader"];
 /// How long a client may take to go on after an error: its longest pause between retries.
 const BACKOFF: Duration = ms(1_200);
@@ -69,6 +69,7 @@ impl Redis {
         if needs_shard && !self.reserve(shard, now, until) {
             return;
         }
+        let listeners = self.listeners(io, node);
         let disturbance = match fault.name {
             "stall" | "short-stall" => {
                 let has_one_address = matches!(self.topology, Topology::Single | Topology::Proxy);
@@ -94,7 +95,7 @@ impl Redis {
             }
             "fail-back" => self.fail_back(io, shard, lasting),
             "flush" => self.flush(io, node),
-            "flush-scripts" => return self.servers[node].scripts.clear(),
+            "flush-scripts" => return self.servers[node].forget_scripts(),
             "expire-logins" => self.expire_logins(now),
             "late-errors" => {
                 self.late_errors_until = self.late_errors_until.max(until);
@@ -105,6 +106,9 @@ impl Redis {
                 self.timers.push((until, Timer::MemoryIsFree(node)));
                 Disturbance { spares_releases: true, ..lasting }
             }
+            "delete-key" => self.delete_key(io, &mut rng),
+            // A shrunk plan may have lost the feature.
+            "evict" if !self.may_evict => return,
             "evict" => self.evict(io, &mut rng),
             "clock-back" => self.step_clock(now, Duration::ZERO, length),
             "clock-forward" => self.step_clock(now, length, Duration::ZERO),
@@ -122,8 +126,8 @@ impl Redis {
                 self.cost_of_fail_over(lasting)
             }
         };
-        let disturbance = self.apply_pause(fault.name, disturbance);
-        self.has_lost_data |= disturbance.loses_data;
+        let disturbance = self.apply_pause(io, (fault.name, shard), listeners, disturbance);
+        self.has_lost_data |= disturbance.loses_data || disturbance.evicts;
         self.has_lost_records |= fault.name == "clock-jumps";
         let breaks_fencing = self.has_lost_data && self.has_clock_stepped
             || self.has_lost_records && self.may_lack_watermark();
@@ -244,7 +248,7 @@ impl Redis {
             "fail-over-crashed" => {
                 self.kill(io, node);
                 // The promise of the pause needs an old primary that returns only as a replica.
-                let back = if self.pause.is_some() { until + ms(6) } else { until };
+                let back = if self.pause.is_on() { until + ms(6) } else { until };
                 self.timers.push((back, Timer::Enter(node, State::Up)));
             }
             "fail-over-stalled" => io.stall(node, until),
@@ -285,7 +289,7 @@ impl Redis {
     fn disturb_moved_lock(&self, io: &mut Io, lock: &str, length: Duration) {
         let now = io.now;
         // The slot's new server makes no pause for the leases that the old one has forgotten.
-        if self.pause.as_ref().is_some_and(|pause| pause.has_forgotten_leases(now)) {
+        if self.pause.has_forgotten_leases(now) {
             let (lock, outage) = (Some(lock.to_owned()), Duration::ZERO);
             io.disturb(Disturbance {
                 lock,
@@ -301,13 +305,13 @@ impl Redis {
         }
     }
 
-    /// Deletes one key of a lock.
-    fn evict(&mut self, io: &mut Io, rng: &mut Rng) -> Disturbance {
+    /// Deletes one key of a lock, as an operator or the policy `allkeys-lru` might.
+    fn delete_key(&mut self, io: &mut Io, rng: &mut Rng) -> Disturbance {
         let lock = rng.pick(&VICTIMS);
         let suffix = rng.pick(&["", "", "f", "q", "w", "h", "i"]);
         let key =
             if suffix.is_empty() { lock.to_owned() } else { format!("{{{lock}}}:fl:{suffix}") };
-        io.note(|| format!("servers: {key} is evicted"));
+        io.note(|| format!("servers: {key} is deleted"));
         self.servers.iter_mut().for_each(|server| _ = server.keyspace.delete(key.as_bytes()));
         Disturbance {
             lock: Some(lock.to_owned()),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fencelock::model::slot_of;
-use fencelock_reference::Data;
+use fencelock_reference::{Bytes, Data, Keyspace};
 
 use super::{Redis, Topology};
 use crate::deployment::{Entry, Holder, LockState};
@@ -28,6 +28,19 @@ fn side_key(lock: &str, suffix: &str) -> String {
     } else {
         format!("{{{lock}}}:fl:{suffix}")
     }
+}
+
+/// The value and the last ms of a lock's key as the guard would rebuild it: from a record without an
+/// expiry, and from the last end in `h`.
+fn evicted_holder(keyspace: &Keyspace, lock: &str) -> Option<(Bytes, i64)> {
+    let record = keyspace.entry(side_key(lock, "f")).filter(|record| record.expires.is_none())?;
+    let (Data::Text(record), Data::Zset(ends)) =
+        (&record.data, &keyspace.entry(side_key(lock, "h"))?.data)
+    else {
+        return None;
+    };
+    let owner = text(record).split(' ').nth(2).filter(|owner| owner.starts_with("fl1-"))?;
+    Some((owner.as_bytes().into(), ends.last()?.0 / SLOT_RANGE))
 }
 
 impl Redis {
@@ -62,11 +75,19 @@ impl Redis {
             slot: Some(0),
             ..Entry::holder(id, label_after(words, note), until)
         };
+        let evicted = || {
+            let mut nodes = [Some(shard), target].into_iter().flatten();
+            let (token, last) = nodes.find_map(|at| {
+                evicted_holder(&self.servers[self.shards[at].primary].keyspace, lock)
+            })?;
+            Some((Data::Text(token), end(last)?))
+        };
+        let key = get(lock).map(|(data, until)| (data.clone(), until)).or_else(evicted);
         let mut entries = Vec::new();
-        match get(lock) {
+        match key {
             Some((Data::Text(value), until)) if value.starts_with(b"fl1-=:") => {
                 let (Some(Data::Zset(sharers)), notes) = (part("h"), part("i")) else {
-                    // The sharers were evicted, and the lock stays taken without them.
+                    // The sharers were deleted, and the lock stays taken without them.
                     return LockState {
                         entries: vec![Entry::holder("", "", until)],
                         is_frozen: true,
@@ -83,8 +104,8 @@ impl Redis {
                 let record =
                     if let Some(Data::Text(record)) = part("f") { text(record) } else { "" };
                 let owner = label_after(2, record);
-                let is_own = owner.starts_with(text(value)) || owner.starts_with('~');
-                entries.push(holder(text(value), if is_own { record } else { "" }, 3, until));
+                let is_own = owner.starts_with(text(&value)) || owner.starts_with('~');
+                entries.push(holder(text(&value), if is_own { record } else { "" }, 3, until));
             }
             _ => {}
         }
@@ -101,8 +122,13 @@ impl Redis {
     pub(super) fn holder_on(&self, node: NodeId, lock: &str, now: Duration) -> Option<Holder> {
         let keyspace = &self.servers[node].keyspace;
         let clock = (i64::try_from((START + now).as_micros()).ok()? + self.clock_offset) / 1_000;
-        keyspace.entry(lock).filter(|entry| entry.expires.is_none_or(|last| clock <= last))?;
-        let token = keyspace.get(lock.as_bytes())?;
+        let (token, last) = match keyspace.entry(lock) {
+            Some(entry) => (keyspace.get(lock.as_bytes())?, entry.expires),
+            None => evicted_holder(keyspace, lock).map(|(token, last)| (token, Some(last)))?,
+        };
+        if last.is_some_and(|last| last < clock) {
+            return None;
+        }
         let mut id = sha1_smol::Sha1::from(&token).digest().to_string();
         id.truncate(8);
         Some(Holder { token: String::from_utf8_lossy(&token).into_owned(), id })

@@ -4,6 +4,7 @@
 mod address;
 mod cluster;
 mod commands;
+mod eviction;
 mod faults;
 mod holders;
 mod logins;
@@ -20,7 +21,7 @@ use std::time::Duration;
 use fencelock_reference::Keyspace;
 
 use self::cluster::Slots;
-use self::pause::{History, PAUSE, Pause};
+use self::pause::{History, PAUSE, Pause, PauseKind};
 pub use self::proxy::Proxy;
 use self::replication::Shard;
 use self::resp::Reply;
@@ -69,6 +70,7 @@ pub struct Settings {
 
 /// The servers of one run.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct Redis {
     topology: Topology,
     settings: Settings,
@@ -93,8 +95,11 @@ pub struct Redis {
     writes: u64,
     /// Until when some replies are replaced by an error, after their script has run.
     late_errors_until: Duration,
-    /// Set if the clients have `recovery_pause`.
-    pause: Option<Pause>,
+    pause: Pause,
+    /// Whether the user may run `INFO`.
+    has_info: bool,
+    /// Whether the servers have the policy `volatile-lru`.
+    may_evict: bool,
 }
 
 #[derive(Debug)]
@@ -125,6 +130,11 @@ impl Server {
             snapshot: Keyspace::new(0),
             clients: BTreeSet::new(),
         }
+    }
+
+    fn forget_scripts(&mut self) {
+        self.scripts.clear();
+        self.history.may_seem_new = true;
     }
 }
 
@@ -191,7 +201,12 @@ impl Redis {
             Topology::Cluster => (3, true),
             Topology::Proxy => (2, false),
         };
-        let server = |node| Server::new(node % shards, node < shards);
+        let server = |node| {
+            let mut server = Server::new(node % shards, node < shards);
+            // A primary has had its first pause, unless the plan says otherwise.
+            server.scripts.extend(server.is_primary.then(scripts::pause_hash));
+            server
+        };
         let shard = |node| Shard::new(node, has_replicas.then_some(node + shards));
         Self {
             topology,
@@ -213,7 +228,9 @@ impl Redis {
             has_lost_records: false,
             writes: 0,
             late_errors_until: Duration::ZERO,
-            pause: None,
+            pause: Pause::default(),
+            has_info: true,
+            may_evict: false,
         }
     }
 
@@ -303,7 +320,11 @@ impl Deployment for Redis {
         let login =
             if self.settings.has_password { format!(":{PASSWORD}@") } else { String::new() };
         let replicas = self.settings.has_min_replicas.then(|| "min_replicas=1".to_owned());
-        let pause = self.pause.as_ref().map(|_| format!("recovery_pause={PAUSE:?}"));
+        let pause = match self.pause.kind {
+            PauseKind::Short => None,
+            PauseKind::Fixed => Some(format!("recovery_pause={PAUSE:?}")),
+            PauseKind::Off => Some("recovery_pause=0".to_owned()),
+        };
         let options: Vec<_> = replicas.into_iter().chain(pause).collect();
         let query =
             if options.is_empty() { String::new() } else { format!("?{}", options.join("&")) };
@@ -318,7 +339,7 @@ impl Deployment for Redis {
             ttls: &[600, 2_000, 4_000, 10_000],
             // A renewal begins with two thirds of the TTL left.
             tolerated_outage: |ttl| ttl / 2,
-            recovery: ms(8_000) + PAUSE * u32::from(self.pause.is_some()),
+            recovery: ms(8_000) + PAUSE * u32::from(self.pause.is_on()),
             waits_for_replicas: self.settings.has_min_replicas,
             notices_silence_late: false,
             keeps_silent_connections: true,
@@ -355,8 +376,13 @@ impl Deployment for Redis {
         self.shards.iter().find_map(|shard| self.holder_on(shard.primary, lock, now))
     }
 
-    fn enable_recovery_pause(&mut self, has_older_client: bool) {
-        self.pause = Some(Pause::new(has_older_client));
+    fn configure(&mut self, features: &[Feature]) {
+        self.pause = Pause::new(features);
+        self.has_info = !features.contains(&Feature::NoInfo);
+        self.may_evict = features.contains(&Feature::Eviction);
+        if features.contains(&Feature::FirstPause) {
+            self.servers.iter_mut().for_each(Server::forget_scripts);
+        }
     }
 
     fn require_login(&mut self) {
@@ -410,7 +436,7 @@ impl Deployment for Redis {
         let mut leftovers = Vec::new();
         let (has_proxy, keeps_records) = (self.proxy.is_some(), self.may_lack_watermark());
         let record_life = i64::try_from((ms(120_000) + self.stepped_back).as_millis()).unwrap_or(0);
-        let has_pause = self.pause.is_some();
+        let has_history = self.pause.kind == PauseKind::Fixed;
         let marker_keys = [MARKER.to_owned(), format!("{{{MARKER}}}:fl:f")];
         for node in 0..self.servers.len() {
             let keyspace = self.keyspace(node, io.now);
@@ -418,10 +444,12 @@ impl Deployment for Redis {
                 let may_stay = match entry.expires.map(|expires| expires - keyspace.now_ms()) {
                     Some(_) if marker_keys.iter().any(|own| own.as_bytes() == &key[..]) => true,
                     Some(_) if key.ends_with(b"watermark:fl:w") => !has_proxy,
+                    Some(_) if key.ends_with(b"pause:fl:w") => true,
                     Some(life) if key.ends_with(b":f") => {
                         has_proxy || keeps_records || life <= record_life
                     }
-                    None => has_pause && key.ends_with(b"history:fl:w"),
+                    None if key.ends_with(b"history:fl:w") => has_history,
+                    None => eviction::is_swept_later(keyspace, key),
                     Some(_) => false,
                 };
                 if !may_stay {

@@ -1,21 +1,25 @@
-//! The servers' side of `recovery_pause`: their history, and what the option changes about faults.
+//! The servers' side of the recovery pause: their history, and what the pause changes about faults.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::faults::VICTIMS;
 use super::resp::Reply;
+use super::scripts::pause_hash;
 use super::{Redis, State};
 use crate::deployment::Deployment;
-use crate::disturbance::Disturbance;
+use crate::disturbance::{Disturbance, Subject};
 use crate::io::Io;
 use crate::ms;
 use crate::network::{NodeId, SocketId};
+use crate::plan::Feature;
 use crate::violation::Rule;
 
-/// The clients' `recovery_pause`, which is their longest TTL.
+/// The clients' `recovery_pause`, which is their longest TTL. No default pause is longer.
 pub(super) const PAUSE: Duration = ms(10_000);
+/// The default pause protects a holder that reaches the server this long after the first client.
+const RETURN_TIME: Duration = ms(1_000);
 /// How long the servers have been running at the start.
 const UPTIME: Duration = ms(3_600_000);
 
@@ -26,11 +30,13 @@ pub(super) struct History {
     /// The number of promotions since the last start.
     promotions: u32,
     restarted_at: Option<Duration>,
+    /// Whether the server has lacked its scripts without a restart, as a new one does.
+    pub(super) may_seem_new: bool,
 }
 
 impl History {
     pub(super) fn restart(&mut self, now: Duration) {
-        *self = Self { restarts: self.restarts + 1, promotions: 0, restarted_at: Some(now) };
+        *self = Self { restarts: self.restarts + 1, restarted_at: Some(now), ..Self::default() };
     }
 
     pub(super) fn promote(&mut self) {
@@ -39,7 +45,7 @@ impl History {
 
     /// The `run_id` changes at each start, and the `master_replid` also at each promotion.
     pub(super) fn info(&self, node: NodeId, now: Duration) -> String {
-        let Self { restarts, promotions, restarted_at } = *self;
+        let Self { restarts, promotions, restarted_at, .. } = *self;
         let uptime = restarted_at.map_or(UPTIME + now, |at| now.saturating_sub(at)).as_secs();
         let offset = if promotions == 0 { -1 } else { 1 };
         format!(
@@ -49,19 +55,61 @@ impl History {
     }
 }
 
-/// The state of a run whose clients have the option.
+/// Which recovery pause the clients make.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum PauseKind {
+    /// The default, of about a second.
+    #[default]
+    Short,
+    /// `recovery_pause=10s`.
+    Fixed,
+    /// `recovery_pause=0`.
+    Off,
+}
+
+/// A client's subscription, whose channel tells its process from a later one.
+pub(super) type Listener = (usize, Vec<u8>);
+
+/// A shard's latest loss of data that the pause covers.
 #[derive(Debug)]
+struct Loss {
+    /// The fault's index among the disturbances.
+    index: usize,
+    /// When the first client reached the server that serves since.
+    first_contact: Option<Duration>,
+    /// After an empty restart, the clients whose connections it has broken.
+    listeners: Vec<Listener>,
+    /// The connections that have asked for the pause in time.
+    connections: Vec<SocketId>,
+}
+
+/// The clients' recovery pause, and the faults that it has had to cover.
+#[derive(Debug, Default)]
 pub(super) struct Pause {
+    pub(super) kind: PauseKind,
     has_older_client: bool,
     /// Until when a holder may rely on a lease that a server has forgotten.
     forgotten_until: Duration,
+    losses: BTreeMap<usize, Loss>,
     /// The leases that were released by force, each with its server and the time.
     forced: BTreeSet<(Arc<[u8]>, NodeId, Duration)>,
 }
 
 impl Pause {
-    pub(super) fn new(has_older_client: bool) -> Self {
-        Self { has_older_client, forgotten_until: Duration::ZERO, forced: BTreeSet::new() }
+    pub(super) fn new(features: &[Feature]) -> Self {
+        let kind = if features.contains(&Feature::RecoveryPause) {
+            PauseKind::Fixed
+        } else if features.contains(&Feature::NoPause) {
+            PauseKind::Off
+        } else {
+            PauseKind::Short
+        };
+        let has_older_client = kind == PauseKind::Fixed && features.contains(&Feature::OlderClient);
+        Self { kind, has_older_client, ..Self::default() }
+    }
+
+    pub(super) fn is_on(&self) -> bool {
+        self.kind != PauseKind::Off
     }
 
     pub(super) fn has_forgotten_leases(&self, now: Duration) -> bool {
@@ -70,30 +118,100 @@ impl Pause {
 }
 
 impl Redis {
-    /// Takes back the excuse for two holders and for lost leases, if the option covers this fault.
-    /// It doesn't if the old primary goes on serving, or if the replication id stays the same.
-    pub(super) fn apply_pause(&mut self, name: &str, fault: Disturbance) -> Disturbance {
-        let is_covered =
-            matches!(name, "restart-empty" | "restart-stale" | "fail-over-crashed" | "fail-back");
-        let Some(pause) = self.pause.as_mut().filter(|_| is_covered) else { return fault };
-        pause.forgotten_until = fault.from + PAUSE;
-        Disturbance { breaks_exclusion: false, ends_leases: false, needs_reclaims: true, ..fault }
+    /// The subscriptions on a server, of the clients that no fault has disturbed lately.
+    pub(super) fn listeners(&self, io: &mut Io, node: NodeId) -> Vec<Listener> {
+        let mut listeners = Vec::new();
+        for (&id, session) in self.sessions.iter().filter(|(_, session)| session.node == node) {
+            let client = io.network.socket(id).client;
+            let subject = Subject { client, lock: "", shard: None };
+            let mut faults = io.disturbances.affecting(subject, io.now, io.now);
+            if faults.all(|one| one.outage.is_zero() && !one.pauses_grants) {
+                let channels = session.channels.iter().chain(&session.shard_channels);
+                let own = channels.filter(|channel| !channel.ends_with(b"forced"));
+                listeners.extend(own.map(|channel| (client, channel.clone())));
+            }
+        }
+        listeners
     }
 
-    /// Records the pause that `history.lua` has told a client to make, if the server has a reason.
-    pub(super) fn note_pause(&self, io: &mut Io, id: SocketId, node: NodeId, reply: &Reply) {
-        let History { restarts, promotions, .. } = self.servers[node].history;
+    /// Takes back the excuse for two holders and for lost leases, if the pause covers this fault. It
+    /// doesn't if the old primary goes on serving, or if a proxy hides the fault from the holders.
+    pub(super) fn apply_pause(
+        &mut self,
+        io: &Io,
+        (name, shard): (&str, usize),
+        mut listeners: Vec<Listener>,
+        fault: Disturbance,
+    ) -> Disturbance {
+        let is_covered =
+            matches!(name, "restart-empty" | "restart-stale" | "fail-over-crashed" | "fail-back");
+        if !is_covered || !self.pause.is_on() || self.proxy.is_some() {
+            return fault;
+        }
+        self.pause.forgotten_until = fault.from + PAUSE;
+        listeners.retain(|_| name == "restart-empty");
+        let index = io.disturbances.0.len();
+        let loss = Loss { index, first_contact: None, listeners, connections: Vec::new() };
+        self.pause.losses.insert(shard, loss);
+        Disturbance {
+            breaks_exclusion: false,
+            ends_leases: false,
+            needs_reclaims: true,
+            // No client can have reached the server by then.
+            restores_until: fault.until + RETURN_TIME,
+            outlasts_leases: self.pause.kind == PauseKind::Fixed,
+            ..fault
+        }
+    }
+
+    /// The loss of data that a server has to make a pause for, if it is ready to serve.
+    fn loss_on(&mut self, node: NodeId) -> Option<&mut Loss> {
+        let server = self.servers.get(node)?;
+        let serves = self.shards[server.shard].primary == node && server.state == State::Up;
+        self.pause.losses.get_mut(&server.shard).filter(|_| serves)
+    }
+
+    /// Gives the holders more time, if a client from before an empty restart is back in time.
+    pub(super) fn note_return(&mut self, io: &mut Io, id: SocketId, node: NodeId, channel: &[u8]) {
+        let listener = (io.network.socket(id).client, channel.to_vec());
+        let Some(loss) = self.loss_on(node) else { return };
+        let is_in_time = loss.first_contact.is_some_and(|at| io.now < at + RETURN_TIME);
+        let fault = &io.disturbances.0[loss.index];
+        // These may remove the memo, or keep the client's request from counting.
+        let is_disturbed = io.disturbances.0[loss.index + 1..].iter().any(|it| !it.pauses_grants);
+        if is_in_time && !is_disturbed && loss.listeners.contains(&listener) {
+            // The client's clock may be 2 % fast.
+            let until = fault.restores_until.max(fault.from + PAUSE * 98 / 100);
+            io.disturbances.0[loss.index].restores_until = until;
+        }
+    }
+
+    /// Records the pause that a script has told a client to make, if the server has a reason.
+    pub(super) fn note_pause(&mut self, io: &mut Io, id: SocketId, node: NodeId, reply: &Reply) {
+        let is_fixed = self.pause.kind == PauseKind::Fixed;
+        let client = io.network.socket(id).client;
+        if let Some(loss) = self.loss_on(node) {
+            let fault = &mut io.disturbances.0[loss.index];
+            if loss.first_contact.is_none() {
+                (loss.first_contact, fault.restores_until) = (Some(io.now), io.now + RETURN_TIME);
+            }
+            if io.now <= fault.restores_until && !loss.connections.contains(&id) {
+                loss.connections.push(id);
+                fault.returns.push((client, io.now));
+            }
+        }
+        let History { restarts, promotions, may_seem_new, .. } = self.servers[node].history;
         if let Reply::List(parts) = reply
-            && let [_, Reply::Int(left @ 1..)] = parts[..]
-            && restarts + promotions > 0
+            && let [_, Reply::Int(left @ 1..), ..] = parts[..]
+            && (restarts + promotions > 0 || may_seem_new && !is_fixed)
         {
             // The client adds 1 %, and its clock may be 1 % slow.
             let length = ms(left.unsigned_abs()).min(PAUSE) * 102 / 100;
-            let client = Some(io.network.socket(id).client);
             io.disturb(Disturbance {
-                client,
+                client: Some(client),
                 outage: Duration::ZERO,
                 pauses_grants: true,
+                delays_acquires: !is_fixed,
                 delays_jobs: true,
                 spares_releases: true,
                 forgets_places: true,
@@ -102,13 +220,14 @@ impl Redis {
         }
     }
 
-    /// A cluster's node keeps its connections when its role changes. A client that has left one
-    /// unused since the node's last time as a primary doesn't ask for its history again.
+    /// Excuses a promotion that some clients can't see. A cluster's node keeps its connections when
+    /// its role changes, so a client that has left one unused since the node's last time as a primary
+    /// doesn't ask for a pause again. Without `INFO`, a former primary shows no sign of its promotion.
     pub(super) fn note_unseen_promotion(&self, io: &mut Io, node: NodeId) {
         let mut sessions = self.sessions.values();
-        if self.pause.is_some()
-            && sessions.any(|it| it.node == node && !it.shard_channels.is_empty())
-        {
+        let is_unseen = sessions.any(|it| it.node == node && !it.shard_channels.is_empty())
+            || !self.has_info && self.servers[node].scripts.contains(&pause_hash());
+        if self.pause.is_on() && is_unseen {
             let (shard, instant) =
                 (self.shard_of_node(node), Disturbance::outage(io.now, Duration::ZERO));
             io.disturb(Disturbance { shard, breaks_exclusion: true, ..instant });
@@ -117,7 +236,7 @@ impl Redis {
 
     /// Records a grant from a queue that may be stale. It counts as later than a forgotten lease.
     pub(super) fn note_hand_over(&self, io: &mut Io, lock: &str) {
-        if self.pause.as_ref().is_some_and(|pause| pause.has_forgotten_leases(io.now)) {
+        if self.pause.has_forgotten_leases(io.now) {
             io.note(|| format!("FAULT {lock} is handed over in the pause"));
             let instant = Disturbance::outage(io.now, Duration::ZERO);
             io.disturb(Disturbance {
@@ -138,13 +257,17 @@ impl Redis {
         before: Option<Arc<[u8]>>,
     ) {
         let after = self.servers[node].keyspace.get(key);
-        let Some(pause) = self.pause.as_mut().filter(|_| after != before) else { return };
+        let Some(pause) = Some(&mut self.pause).filter(|_| after != before) else { return };
         if script == "force_release" {
             return pause.forced.extend(before.map(|token| (token, node, io.now)));
         }
         let is_undone = pause.forced.iter().any(|(token, on, at)| {
             (Some(token), *on) == (after.as_ref(), node)
-                && !io.disturbances.0.iter().any(|one| one.loses_data && *at <= one.until)
+                && !io
+                    .disturbances
+                    .0
+                    .iter()
+                    .any(|one| (one.loses_data || one.evicts) && *at <= one.until)
         });
         if is_undone && !self.has_clock_stepped {
             let lock = String::from_utf8_lossy(key);
@@ -156,10 +279,8 @@ impl Redis {
     /// Lets a client without the option act at the worst moment: another one has just subscribed on
     /// this connection, and has not restored its leases yet.
     pub(super) fn run_older_client(&mut self, io: &mut Io, id: SocketId) {
-        if self
-            .pause
-            .as_ref()
-            .is_some_and(|it| it.has_older_client && it.has_forgotten_leases(io.now))
+        if self.pause.has_older_client
+            && self.pause.has_forgotten_leases(io.now)
             && let Some(node) = self.sessions.get(&id).map(|session| session.node)
             && self.servers.get(node).is_some_and(|it| it.is_primary && it.state == State::Up)
         {

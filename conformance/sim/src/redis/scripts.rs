@@ -7,6 +7,7 @@ use std::rc::Rc;
 use fencelock_reference::Scripts;
 
 use super::Redis;
+use super::eviction::LEDGER_END;
 use super::resp::{Reply, abbreviate, number};
 use crate::defect::Defect;
 use crate::deployment::LockState;
@@ -38,6 +39,11 @@ fn load(source: &[u8]) -> String {
     })
 }
 
+/// The hash of the script that a server has once its first recovery pause is over.
+pub(super) fn pause_hash() -> String {
+    load(fencelock::model::pause_script().as_bytes())
+}
+
 fn name_of(hash: &str) -> Rc<str> {
     NAMES.with_borrow(|names| names.get(hash).cloned().unwrap_or_default())
 }
@@ -47,7 +53,9 @@ fn with_defect(hash: String, defect: Option<Defect>) -> String {
     let Some(Defect::Script { name, from, to }) = defect else { return hash };
     let changed = HASHES.with_borrow(|hashes| {
         let (source, _) = hashes.iter().find(|(_, known)| **known == hash)?;
-        (name_in(source) == name).then(|| String::from_utf8_lossy(source).replace(from, to))
+        // The guard is a part of every script that it wraps.
+        (name == "guard" || name_in(source) == name)
+            .then(|| String::from_utf8_lossy(source).replace(from, to))
     });
     changed.map_or(hash, |source| load(source.as_bytes()))
 }
@@ -117,14 +125,19 @@ impl Redis {
         }
         let name = name_of(&hash);
         match &*name {
-            "history" => {
+            "history" | "pause" if self.has_info => {
                 let info = self.info(node, now);
                 self.servers[node].keyspace.set_info(&info);
             }
             "acquire" | "acquire_set" => self.check_one_server(io, id, node),
             _ => {}
         }
-        let holder = keys.first().and_then(|key| self.servers[node].keyspace.get(key));
+        let locks = match &*name {
+            "force_release" | "reclaim" | "reclaim_batch" => keys.chunks_exact(6).collect(),
+            _ => Vec::new(),
+        };
+        let holders: Vec<_> =
+            locks.iter().map(|of| (of[0], self.servers[node].keyspace.get(of[0]))).collect();
         let set = (&*name == "acquire_set").then(|| self.read_set(keys, arguments, io));
         let is_primary = self.servers[node].is_primary;
         let keyspace = self.keyspace(node, io.now);
@@ -138,8 +151,8 @@ impl Redis {
             sets::check(&members, arguments[members.len()].contains(&b' '), io);
         }
         // The scripts for a fixed expiry know nothing of a recovery pause.
-        let ends_fixed_expiry =
-            name.starts_with("expire") || &*name == "cancel" && arguments.len() > 2;
+        let own_count = arguments.iter().take_while(|it| !it.ends_with(LEDGER_END)).count();
+        let ends_fixed_expiry = name.starts_with("expire") || &*name == "cancel" && own_count > 2;
         if ends_fixed_expiry && !published.is_empty() {
             let count = if &*name == "expire_set" { (keys.len() / 4).max(1) } else { 1 };
             for lock in &keys[..count] {
@@ -153,10 +166,11 @@ impl Redis {
         }
         self.publish(io, node, published);
         let reply = Reply::from(reply);
-        match &*name {
-            "history" => self.note_pause(io, id, node, &reply),
-            "force_release" | "reclaim" => self.check_forced(io, node, (&name, keys[0]), holder),
-            _ => {}
+        if matches!(&*name, "history" | "pause") {
+            self.note_pause(io, id, node, &reply);
+        }
+        for (lock, before) in holders {
+            self.check_forced(io, node, (&name, lock), before);
         }
         self.writes += 1;
         self.session(id).last_write = self.writes;

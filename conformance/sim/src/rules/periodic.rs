@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::deployment::{Entry, Handover};
-use crate::disturbance::Disturbance;
+use crate::disturbance::{Disturbance, Subject};
 use crate::history::CallerId;
 use crate::ms;
 use crate::timers::{JOB, MARKER};
@@ -83,6 +83,12 @@ fn has_fault(since: Duration, cx: &Context<'_>, is_meant: impl Fn(&Disturbance) 
 /// Whether the servers may have lost the marker or a lease of the job since a moment.
 fn may_have_lost(since: Duration, cx: &Context<'_>) -> bool {
     has_fault(since, cx, |one| one.loses_data || one.breaks_exclusion)
+}
+
+/// Whether a fault since a moment may have cost a run its lease or its marker for good.
+fn may_have_cost(run: &Run, since: Duration, cx: &Context<'_>) -> bool {
+    let subject = Subject { client: run.caller.client, lock: JOB, shard: None };
+    has_fault(since, cx, |one| cx.history.may_cost_marker(one, (subject, run.call.began), cx.io))
 }
 
 /// The holders of the marker; `None` while no server can tell.
@@ -246,7 +252,8 @@ fn check_rate(at: usize, period: Duration, cx: &mut Context<'_>) {
         let since = later.map(|other| other.call.began).fold(run.call.began, Duration::min);
         run.is_recorded
             && !run.call.may_be_ahead
-            && !may_have_lost(since, cx)
+            && !may_have_cost(run, since, cx)
+            && !may_have_cost(&runs[at], since, cx)
             && !cx.plan.has_fault("clock-", since, now)
     };
     let mut earlier = 0;

@@ -1,0 +1,48 @@
+//! The policy `volatile-lru`, and the keys that the clients' guard keeps against it.
+
+use std::time::Duration;
+
+use fencelock_reference::{Data, Keyspace};
+
+use super::Redis;
+use crate::disturbance::Disturbance;
+use crate::io::Io;
+use crate::rng::Rng;
+
+/// How the key of a ledger ends, which lists the records that have no expiry.
+pub(super) const LEDGER_END: &[u8] = b"held:fl:w";
+
+/// Whether a key without an expiry is a ledger, or one that a later grant finds by a ledger.
+pub(super) fn is_swept_later(keyspace: &Keyspace, key: &[u8]) -> bool {
+    let is_listed = |record: &[u8]| match key.split_last() {
+        Some((b'f' | b'h' | b'i', stem)) => record.strip_suffix(b"f") == Some(stem),
+        _ => false,
+    };
+    let mut ledgers = keyspace.keys().filter(|(key, _)| key.ends_with(LEDGER_END));
+    key.ends_with(LEDGER_END)
+        || ledgers.any(|(_, ledger)| {
+            matches!(&ledger.data, Data::Zset(all) if all.iter().any(|(_, it)| is_listed(it)))
+        })
+}
+
+impl Redis {
+    /// Removes all keys that have an expiry from the primaries, or some of those keys.
+    pub(super) fn evict(&mut self, io: &mut Io, rng: &mut Rng) -> Disturbance {
+        let one_in = rng.pick(&[1, 2, 4]);
+        for node in 0..self.servers.len() {
+            if !self.servers[node].is_primary {
+                continue;
+            }
+            let keyspace = self.keyspace(node, io.now);
+            let volatile = keyspace.keys().filter(|(_, entry)| entry.expires.is_some());
+            let victims = volatile.filter(|_| rng.one_in(one_in)).map(|(key, _)| key.clone());
+            for key in victims.collect::<Vec<_>>() {
+                io.note(|| format!("servers: {} is evicted", key.escape_ascii()));
+                keyspace.delete(&key);
+            }
+            self.schedule_sync(io, self.servers[node].shard);
+        }
+        let instant = Disturbance::outage(io.now, Duration::ZERO);
+        Disturbance { evicts: true, forgets_places: true, ..instant }
+    }
+}
