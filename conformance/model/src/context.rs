@@ -132,13 +132,15 @@ pub enum Seen {
     SetReleased,
     /// A request that changed the expiries of several locks.
     SetExtended,
+    /// A lease that has outlasted the eviction of its key.
+    Rebuilt,
     /// A path that was run to quiescence, and left nothing behind.
     Drained,
 }
 
 impl Seen {
     /// All observations.
-    pub const ALL: [Self; 31] = [
+    pub const ALL: [Self; 32] = [
         Self::GrantByReply,
         Self::GrantByMessage,
         Self::GrantByPoll,
@@ -169,6 +171,7 @@ impl Seen {
         Self::SetRefused,
         Self::SetReleased,
         Self::SetExtended,
+        Self::Rebuilt,
         Self::Drained,
     ];
 }
@@ -215,6 +218,8 @@ pub(crate) struct RunContext {
 impl RunContext {
     pub(crate) fn new(setting: &Setting, bug: Option<Bug>) -> Self {
         let scripts = match bug {
+            Some(Bug::Scripts(change)) if setting.may_evict() => Scripts::guarded(change),
+            _ if setting.may_evict() => Scripts::guarded(|_, text| text.to_owned()),
             Some(Bug::Scripts(change)) => Scripts::with(change),
             _ => Scripts::new(),
         };

@@ -136,12 +136,31 @@ fn barging(_: &str, text: &str) -> String {
     replace(text, "if call('EXISTS', KEYS[1], KEYS[3]) == 0", "if call('EXISTS', KEYS[1]) == 0")
 }
 
+fn lock_not_rebuilt(_: &str, text: &str) -> String {
+    replace(text, "if holder and left > 0 then", "if false then")
+}
+
+fn sharers_evictable(_: &str, text: &str) -> String {
+    replace(text, "if command == 'PEXPIRE' and count == 1", "if false and count == 1")
+}
+
+/// The bugs in the guard against eviction.
+fn eviction_bugs() -> Vec<Control> {
+    [
+        ("an evicted lock that is not rebuilt", Bug::Scripts(lock_not_rebuilt)),
+        ("readers whose keys can be evicted", Bug::Scripts(sharers_evictable)),
+    ]
+    .map(|(name, bug)| control(name, "a server that evicts keys", bug, &[Rule::LeaseKept]))
+    .into()
+}
+
 /// All controls.
 pub fn controls() -> Vec<Control> {
     let mut controls = classic_bugs();
     controls.extend(further_single_server_bugs());
     controls.extend(failover_bugs());
     controls.extend(watermark_bugs());
+    controls.extend(eviction_bugs());
     controls.extend(sharer_bugs());
     controls.extend(linger_bugs());
     controls.extend(fixed_expiry_bugs());

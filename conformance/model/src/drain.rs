@@ -97,7 +97,7 @@ fn next(world: &World) -> Option<Event> {
         }
     }
     if world.needs_operator() {
-        return Some(Event::World(Fault::Evict));
+        return Some(Event::World(Fault::Delete));
     }
     let quiet = world.clients.iter().all(|client| !client.is_alive() || client.is_quiet());
     (!quiet && world.next_moment().is_some()).then_some(Event::Advance)

@@ -147,7 +147,8 @@ impl World {
         match fault {
             Fault::Ghosts => taken && self.ledger.ghosts == 0,
             Fault::Foreign => !taken,
-            Fault::Evict => taken,
+            Fault::Delete => taken,
+            Fault::Evict => taken && !self.server.is_evicted,
             Fault::BackAfterExpiry => {
                 !taken && keyspace.entry(Q).is_none() && keyspace.entry(F).is_some()
             }
@@ -191,13 +192,19 @@ impl World {
                 self.step_clock(STEP);
             }
             Fault::Flush => self.lose(ctx, |world| world.server.change(Keyspace::flush)),
-            Fault::Evict => {
-                // The record of the last fence survives an eviction.
+            Fault::Delete => {
+                // The record of the last fence survives.
                 let lost = self.ledger.lost;
                 self.lose(ctx, |world| {
                     world.server.change(|keyspace| keyspace.delete(L));
                 });
                 self.ledger.lost = lost;
+            }
+            Fault::Evict => {
+                // Only the fences of a free lock may be lost. Exclusion is still promised.
+                self.ledger.lost = true;
+                self.server.evict();
+                self.pass(self.now + Duration::from_millis(1), ctx);
             }
             Fault::EvictQueue => {
                 self.server.change(|keyspace| keyspace.delete(Q));

@@ -32,12 +32,16 @@ pub(crate) struct Server {
     hash: u64,
     /// How far the server's clock is ahead of the clients', in µs.
     pub(crate) ahead: i64,
+    /// Whether the lock's key is evicted. The rules go on seeing it, as it must come back unchanged.
+    /// It is removed right before the next script.
+    pub(crate) is_evicted: bool,
 }
 
 impl Hash for Server {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.hash.hash(state);
         self.ahead.hash(state);
+        self.is_evicted.hash(state);
     }
 }
 
@@ -60,7 +64,8 @@ pub(crate) struct QueueEntry {
 
 impl Server {
     pub(crate) fn new() -> Self {
-        let mut server = Self { keyspace: Arc::new(Keyspace::new(EPOCH)), hash: 0, ahead: 0 };
+        let keyspace = Arc::new(Keyspace::new(EPOCH));
+        let mut server = Self { keyspace, hash: 0, ahead: 0, is_evicted: false };
         server.change(|_| ());
         server
     }
@@ -79,6 +84,17 @@ impl Server {
         let result = change(&mut keyspace);
         self.put(Arc::new(keyspace));
         result
+    }
+
+    /// Evicts every key that has an expiry.
+    pub(crate) fn evict(&mut self) {
+        self.is_evicted = true;
+        self.change(|keyspace| {
+            let others = keyspace.keys().filter(|(key, it)| it.expires.is_some() && ***key != *L);
+            for key in others.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+                keyspace.delete(&key);
+            }
+        });
     }
 
     /// What the server's clock shows at a moment.
@@ -175,6 +191,7 @@ fn text(bytes: &Arc<[u8]>) -> Option<&str> {
 /// Runs scripts, and caches the result of each call in each state of the server.
 #[derive(Debug)]
 pub(crate) struct Runner {
+    /// The guarded scripts if the server may evict keys, and otherwise the plain ones.
     scripts: Scripts,
     cache: HashMap<(u64, u64), CachedRun>,
 }
@@ -197,6 +214,9 @@ impl Runner {
         server: &mut Server,
         call: &ScriptCall,
     ) -> (Reply, Arc<[Published]>) {
+        if std::mem::take(&mut server.is_evicted) {
+            server.change(|keyspace| keyspace.delete(L));
+        }
         let key = (server.hash, fingerprint(call));
         if let Some(ran) = self.cache.get(&key) {
             server.keyspace = ran.keyspace.clone();
@@ -204,7 +224,8 @@ impl Runner {
             return (ran.reply.clone(), ran.published.clone());
         }
         let mut keyspace = (*server.keyspace).clone();
-        let (reply, published) = self.scripts.run(&mut keyspace, call.sha1, &call.keys, &call.args);
+        let args: Vec<_> = call.args.iter().chain(&call.guard_args).collect();
+        let (reply, published) = self.scripts.run(&mut keyspace, call.sha1, &call.keys, &args);
         let reply = Reply::from(reply);
         server.put(Arc::new(keyspace));
         let published: Arc<[Published]> = published.into();

@@ -130,7 +130,9 @@ pub(crate) enum Fault {
     BackAfterExpiry,
     /// All keys are deleted.
     Flush,
-    /// The lock's key is deleted, evicted or released by force.
+    /// The lock's key is deleted or released by force.
+    Delete,
+    /// All keys that have an expiry are evicted. With this fault, the server reports `volatile-lru`.
     Evict,
     /// The queue's key is evicted, but not the hash with its waiters' metadata.
     EvictQueue,
@@ -176,6 +178,11 @@ pub(crate) struct Setting {
 impl Setting {
     pub(crate) fn ttl(&self) -> Duration {
         Duration::from_millis(self.ttl_ms)
+    }
+
+    /// Whether the server may evict keys, so that the clients guard their scripts.
+    pub(crate) fn may_evict(&self) -> bool {
+        self.faults.contains(&Fault::Evict)
     }
 
     /// The TTL of a client's leases, in ms.

@@ -12,9 +12,9 @@ use crate::setting::{
 };
 
 use Fault::{
-    Abandon, Add, Back, BackAfterExpiry, Crash, Cut, Discard, Drop, Evict, EvictQueue, Flush,
-    Foreign, Forward, Full, Ghosts, GiveUp, Move, Persist, Prolong, ProlongOutside, Promote, Renew,
-    Reset, Restart, Return, Shorten, Slew, Slow, Stall, Twice, Vanish,
+    Abandon, Add, Back, BackAfterExpiry, Crash, Cut, Delete, Discard, Drop, Evict, EvictQueue,
+    Flush, Foreign, Forward, Full, Ghosts, GiveUp, Move, Persist, Prolong, ProlongOutside, Promote,
+    Renew, Reset, Restart, Return, Shorten, Slew, Slow, Stall, Twice, Vanish,
 };
 
 const FOREVER: &[WaitLimit] = &[WaitLimit::Forever];
@@ -32,7 +32,7 @@ const WITHIN_GUARANTEE: &[Fault] = &[
 ];
 const ALL: &[Fault] = &[
     Slow, Drop, Twice, Cut, Reset, Stall, Crash, Vanish, GiveUp, Discard, Abandon, Renew, Ghosts,
-    Back, Slew, Forward, Flush, Evict, EvictQueue, Promote, Restart, Full, Foreign, Move,
+    Back, Slew, Forward, Flush, Delete, EvictQueue, Promote, Restart, Full, Foreign, Move,
 ];
 
 fn setting(name: &'static str, configs: Vec<ClientConfig>, faults: &'static [Fault]) -> Setting {
@@ -89,9 +89,10 @@ pub(crate) fn searched() -> Vec<Arc<Setting>> {
             ..setting(
                 "a server that loses data",
                 vec![plain, plain],
-                &[Back, Forward, Flush, Evict, EvictQueue, Promote, Restart],
+                &[Back, Forward, Flush, Delete, EvictQueue, Promote, Restart],
             )
         },
+        setting("a server that evicts keys", vec![DEFAULT_CLIENT, READER, READER], &[Evict]),
         Setting {
             budget: 2,
             ..setting(
@@ -295,7 +296,7 @@ fn sharer_settings() -> Vec<Setting> {
             ..setting(
                 "readers on a server that loses data",
                 vec![READER, READER],
-                &[Back, Forward, Flush, Evict, EvictQueue, Promote, Restart, Foreign],
+                &[Back, Forward, Flush, Delete, EvictQueue, Promote, Restart, Foreign],
             )
         },
     ]
@@ -491,6 +492,15 @@ fn sharer_walk_settings() -> Vec<Setting> {
             vec![either, ClientConfig { brief: true, ..READER }, NO_PUSH],
             WITHIN_GUARANTEE,
         )),
+        long(setting(
+            "all kinds of leases on a server that evicts keys",
+            vec![
+                either,
+                two_or_three,
+                ClientConfig { callers: 2, lingers: true, ..DEFAULT_CLIENT },
+            ],
+            &[Evict, Slow, Drop, Cut, Reset, Stall, Crash, GiveUp, Discard, Abandon, Renew, Full],
+        )),
         long(setting("readers and writers, all faults", vec![either, either], ALL)),
         long(setting(
             "slots, all faults within the guarantee",
@@ -543,7 +553,7 @@ fn fixed_expiry_walk_settings() -> Vec<Setting> {
         Full,
     ];
     const OUTSIDE_GUARANTEE: &[Fault] =
-        &[Slow, Cut, Reset, GiveUp, Prolong, Persist, Forward, Flush, Evict, Promote, Restart];
+        &[Slow, Cut, Reset, GiveUp, Prolong, Persist, Forward, Flush, Delete, Promote, Restart];
     let late = ClientConfig { runs_late: true, ..DEFAULT_CLIENT };
     let chooses = ClientConfig { chooses: true, ..FIXED };
     let long = |setting| Setting {

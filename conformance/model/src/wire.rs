@@ -88,6 +88,8 @@ pub(crate) struct ScriptCall {
     pub(crate) sha1: &'static str,
     pub(crate) keys: Vec<Vec<u8>>,
     pub(crate) args: Vec<Vec<u8>>,
+    /// The further arguments of the guard; empty if the call has none.
+    pub(crate) guard_args: Vec<Vec<u8>>,
     /// The correlation id that the reply has to end with; empty if there is none.
     pub(crate) mark: Vec<u8>,
 }
@@ -105,7 +107,7 @@ impl Hash for ScriptCall {
 impl ScriptCall {
     pub(crate) fn new(name: &'static str, call: &Call) -> Arc<Self> {
         let (sha1, keys, args) = call.parts();
-        Arc::new(Self { name, sha1, keys, args, mark: Vec::new() })
+        Arc::new(Self { name, sha1, keys, args, guard_args: Vec::new(), mark: Vec::new() })
     }
 
     /// Parses the argument at this index as a token.

@@ -282,6 +282,8 @@ impl World {
             }
             Some(Command::Accept) => self.reply(conn, Inbound::Accepted),
             Some(Command::Script(call)) => {
+                let is_guarded = !call.guard_args.is_empty();
+                assert_eq!(is_guarded, self.setting.may_evict(), "the guard of {}", call.name);
                 if orphan {
                     ctx.observe(Seen::DelayedRequest);
                     if late && call.name.starts_with("acquire") {
@@ -308,6 +310,9 @@ impl World {
         let before = self.server.clone();
         let (reply, published) = ctx.runner.run(&mut self.server, call);
         ctx.note(|| format!("    {} → {}", call.name, crate::trace::value(&reply)));
+        if before.is_evicted && before.holders().iter().any(|it| self.server.is_held_by(it)) {
+            ctx.observe(Seen::Rebuilt);
+        }
         self.check_script(&before, call, &reply, ctx);
         let answer = Inbound::Reply(marked(reply, &call.mark));
         let push_first = self.setting.push_first;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fencelock::model::{PushMode, Reply, ServerError, scripts};
+use fencelock::model::{PushMode, Reply, Script, ServerError, scripts};
 
 use crate::wire::{Command, Conn, ScriptCall};
 use crate::world::World;
@@ -32,20 +32,25 @@ fn number(bytes: &mut &[u8]) -> usize {
 
 /// Classifies a command as a call of one of the scripts, or as a plain command.
 fn read(mut words: Vec<Vec<u8>>) -> Command {
-    let script = match &words[0][..] {
-        b"EVALSHA" => scripts().into_iter().find(|script| script.sent_sha1.as_bytes() == words[1]),
-        b"EVAL" => scripts().into_iter().find(|script| script.sent.as_bytes() == words[1]),
-        _ => None,
+    let texts: fn(&Script) -> [&str; 2] = match &words[0][..] {
+        b"EVALSHA" => |script| [script.sent_sha1, script.guarded_sha1],
+        b"EVAL" => |script| [script.sent, script.guarded],
+        _ => return Command::Plain(words),
     };
-    let Some(script) = script else { return Command::Plain(words) };
+    let found = scripts().into_iter().find_map(|script| {
+        let at = texts(&script).iter().position(|text| text.as_bytes() == words[1])?;
+        Some((script, at == 1))
+    });
+    let Some((script, is_guarded)) = found else { return Command::Plain(words) };
     let count = std::str::from_utf8(&words[2]).ok().and_then(|count| count.parse().ok());
     let mut args = words.split_off(3 + count.unwrap_or(0));
     let keys = words.split_off(3);
     let mark = if script.is_numbered { args.pop() } else { args.first().cloned() };
+    let guard_args = args.split_off(args.len() - 2 * usize::from(is_guarded));
     // The rules treat a script for sharers like its exclusive counterpart.
     let name = script.name.trim_end_matches("_shared");
     let mark = mark.unwrap_or_default();
-    Command::Script(Arc::new(ScriptCall { name, sha1: script.sha1, keys, args, mark }))
+    Command::Script(Arc::new(ScriptCall { name, sha1: script.sha1, keys, args, guard_args, mark }))
 }
 
 /// Appends the request's correlation id to a script's reply, as the shipped scripts do.
@@ -109,7 +114,14 @@ impl World {
         let gets_messages = self.setting.configs[conn.client()].mode != PushMode::None;
         encode(&match &words[0][..] {
             b"HELLO" => Reply::List(vec![text("mode"), text("standalone")]),
-            b"INFO" => text("redis_mode:standalone"),
+            b"INFO" if self.setting.may_evict() => {
+                text("redis_mode:standalone\r\nmaxmemory_policy:volatile-lru")
+            }
+            b"INFO" => text("redis_mode:standalone\r\nmaxmemory_policy:noeviction"),
+            // The server has always had its first recovery pause, and has no id.
+            b"EVALSHA" if words[3].ends_with(b"pause:fl:w") => {
+                Reply::List(vec![Reply::Int(0), Reply::Int(0), text("-")])
+            }
             b"SUBSCRIBE" if gets_messages => {
                 self.server.change(|keyspace| keyspace.subscribe(conn.0, &words[1]));
                 return push([b"subscribe", &words[1], b"1"], self.setting.resp2);
