@@ -135,8 +135,8 @@ impl Stage {
     }
 
     /// Sets up a private Redis that persists its writes, and whose clock can be set.
-    pub fn open_durable(cast: Vec<&'static Language>) -> Self {
-        let server = TestServer::start_durable();
+    pub fn open_durable(cast: Vec<&'static Language>, args: &[&str]) -> Self {
+        let server = TestServer::start_durable_with(args);
         let url = server.url();
         Self::from_parts(cast, Backend::Redis, Server(Some(server)), None, url, None)
     }

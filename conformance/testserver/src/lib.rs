@@ -100,8 +100,13 @@ impl TestServer {
     /// Starts a server whose clock can be set, and that syncs each write to disk before it replies,
     /// so that its data survives a [`restart`](Self::restart).
     pub fn start_durable() -> Self {
-        let args = ["--appendonly", "yes", "--appendfsync", "always"];
-        Self::start_as(args.map(str::to_owned).to_vec(), false, true)
+        Self::start_durable_with(&[])
+    }
+
+    /// As [`start_durable`](Self::start_durable), with further arguments.
+    pub fn start_durable_with(args: &[&str]) -> Self {
+        let args = ["--appendonly", "yes", "--appendfsync", "always"].iter().chain(args);
+        Self::start_as(args.map(|&arg| arg.to_owned()).collect(), false, true)
     }
 
     /// Starts a server that also accepts TLS, on a second port, with this certificate. If `clients`

@@ -6,6 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
+use fencelock_conformance::backend::Backend;
 use fencelock_conformance::driver::Driver;
 use fencelock_conformance::line::Fields;
 use fencelock_conformance::postgres::PostgresFixture;
@@ -18,7 +19,9 @@ use fencelock_testserver::TestKubernetes;
 
 use crate::event::EventKind;
 use crate::kind::FaultKind;
-use crate::nemesis::{Injector, LONGEST_STEP_BACK, extra_recovery_time};
+use crate::nemesis::{
+    Injector, LONGEST_PAUSE, LONGEST_STEP_BACK, SHORT_PAUSE, extra_recovery_time,
+};
 use crate::seat::Seat;
 
 /// Durations that exceed every TTL.
@@ -41,7 +44,7 @@ impl Injector<'_> {
             FaultKind::ClientFork => self.fork_client(rng),
             FaultKind::DiskFull => self.fill_disk(rng),
             FaultKind::ReadStore => self.read_store(rng),
-            FaultKind::Evict => self.evict(rng),
+            FaultKind::Delete => self.delete_some(rng),
             FaultKind::MoveSlot => self.move_slot(rng),
             _ => {
                 let had_effect = self.log_around(kind, None, || self.inject_global(kind, rng));
@@ -60,16 +63,28 @@ impl Injector<'_> {
         driver: Option<&Driver>,
         work: impl FnOnce() -> bool,
     ) -> bool {
-        let fault = self.next_fault_id();
+        let (fault, pause) = (self.next_fault_id(), self.pause_after(kind));
         let driver = driver.map(|driver| driver.name().to_owned());
         self.log.record(EventKind::FaultStart { fault, kind, lock: None, driver });
+        let extra = extra_recovery_time(kind) + pause * 1_000_000;
         let had_effect = work();
-        self.log.record(EventKind::FaultEnd {
-            fault,
-            had_effect,
-            extra: extra_recovery_time(kind),
-        });
+        self.log.record(EventKind::FaultEnd { fault, had_effect, extra });
         had_effect
+    }
+
+    /// How long the default recovery pause of Redis may last after a fault that begins now.
+    fn pause_after(&self, kind: FaultKind) -> u64 {
+        let stage = self.stage;
+        match kind {
+            FaultKind::ServerRestartEmpty => LONGEST_PAUSE,
+            FaultKind::ServerRestart if stage.backend == Backend::Redis => {
+                // Without the memo, as after a flush or an eviction, the server looks empty.
+                let memos: Vec<String> = stage.redis_with_retry(&["KEYS", "*pause:fl:w"]);
+                if memos.is_empty() { LONGEST_PAUSE } else { SHORT_PAUSE }
+            }
+            FaultKind::FailOver | FaultKind::PrimaryKill | FaultKind::PrimaryStop => SHORT_PAUSE,
+            _ => 0,
+        }
     }
 
     fn inject_global(&self, kind: FaultKind, rng: &mut Rng) -> bool {
@@ -120,7 +135,11 @@ impl Injector<'_> {
             FaultKind::ClockBack => {
                 self.step_clock(i64::try_from(rng.u64(300..=LONGEST_STEP_BACK)).map(|ms| -ms))
             }
-            FaultKind::EvictAll => evict_all(stage),
+            FaultKind::Flush => {
+                stage.redis_with_retry::<()>(&["FLUSHALL"]);
+                true
+            }
+            FaultKind::Evict => evict(stage, rng),
             FaultKind::OutOfMemory => out_of_memory(stage, rng.u64(200..=2500)),
             FaultKind::Locked => {
                 let Some(store) = stage.file_store() else { return false };
@@ -295,24 +314,24 @@ impl Injector<'_> {
     }
 
     /// Deletes the keys of several held locks, one after another.
-    fn evict(&self, rng: &mut Rng) -> bool {
+    fn delete_some(&self, rng: &mut Rng) -> bool {
         let mut any = false;
         for _ in 0..rng.u32(1..=8) {
-            any |= self.evict_one(rng);
+            any |= self.delete_one(rng);
             sleep_ms(rng.u64(0..=30));
         }
         any
     }
 
     /// Deletes one lock's key while it is held. Logs nothing if the lock stays free for 2 s.
-    fn evict_one(&self, rng: &mut Rng) -> bool {
+    fn delete_one(&self, rng: &mut Rng) -> bool {
         let Some(lock) = rng.choice(self.locks) else { return false };
         let give_up = Instant::now() + Duration::from_secs(2);
         while Instant::now() < give_up {
             let begun = boot_nanos();
             if self.delete(lock) {
                 let fault = self.next_fault_id();
-                let (kind, of) = (FaultKind::Evict, Some(lock.clone()));
+                let (kind, of) = (FaultKind::Delete, Some(lock.clone()));
                 let event = EventKind::FaultStart { fault, kind, lock: of, driver: None };
                 self.log.record_at(begun, event);
                 self.log.record(EventKind::FaultEnd { fault, had_effect: true, extra: 0 });
@@ -464,30 +483,36 @@ fn set_config(stage: &Stage, key: &str, value: &str) {
     stage.redis_with_retry::<()>(&["CONFIG", "SET", key, value]);
 }
 
-fn evict_all(stage: &Stage) -> bool {
+/// Runs `work` while the server has a memory limit of one byte.
+fn without_memory<T>(stage: &Stage, work: impl FnOnce() -> T) -> T {
+    let limit = number_in_info(stage, "memory", "maxmemory");
+    set_config(stage, "maxmemory", "1");
+    let result = work();
+    set_config(stage, "maxmemory", &limit.to_string());
+    result
+}
+
+/// Lets the server evict all keys that have an expiry, several times.
+fn evict(stage: &Stage, rng: &mut Rng) -> bool {
     let evicted = || number_in_info(stage, "stats", "evicted_keys");
     let before = evicted();
-    set_config(stage, "maxmemory-policy", "allkeys-random");
-    set_config(stage, "maxmemory", "1");
-    let give_up = Instant::now() + Duration::from_secs(1);
-    while stage.redis_with_retry::<u64>(&["DBSIZE"]) > 0 && Instant::now() < give_up {
-        sleep_ms(1);
+    for _ in 0..rng.u32(1..=20) {
+        // The server evicts before it runs a command.
+        without_memory(stage, || stage.redis_with_retry::<String>(&["PING"]));
+        sleep_ms(rng.u64(0..=50));
     }
-    set_config(stage, "maxmemory", "0");
-    set_config(stage, "maxmemory-policy", "noeviction");
     evicted() > before
 }
 
 fn out_of_memory(stage: &Stage, ms: u64) -> bool {
-    set_config(stage, "maxmemory", "1");
     let mut probe = redis::cmd("SET");
     probe.arg(&["torture-probe", "1", "PX", "1"]);
-    let probed =
-        stage.server.try_connection().and_then(|mut connection| probe.exec(&mut connection));
-    let refused = probed.is_err_and(|error| error.code() == Some("OOM"));
-    sleep_ms(ms);
-    set_config(stage, "maxmemory", "0");
-    refused
+    without_memory(stage, || {
+        let probed =
+            stage.server.try_connection().and_then(|mut connection| probe.exec(&mut connection));
+        sleep_ms(ms);
+        probed.is_err_and(|error| error.code() == Some("OOM"))
+    })
 }
 
 fn disturb_network(proxy: &Proxy, kind: FaultKind, rng: &mut Rng) -> bool {

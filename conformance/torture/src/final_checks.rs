@@ -124,15 +124,31 @@ fn leftovers(stage: &Stage, locks: &[String]) -> Vec<String> {
         Some(group) => group.keys(),
         None => stage.redis_with_retry(&["KEYS", "*"]),
     };
+    // A killed child leaves the keys of its lease, until a later grant finds them in the ledger.
+    let (mut listed, ledger) = (Vec::<String>::new(), left.iter().find(|key| is_ledger(key)));
+    if let (None, Some(ledger)) = (stage.group(), ledger) {
+        listed = stage.redis_with_retry(&["ZRANGE", ledger, "0", "-1"]);
+    }
+    let is_swept_later = |key: &str| {
+        let stems = listed.iter().filter_map(|record| record.strip_suffix('f'));
+        let mut of_children = stems.filter(|stem| stem.contains("fork-"));
+        of_children.any(|stem| is_ledger(key) || matches!(key.strip_prefix(stem), Some("f" | "h")))
+    };
     left.retain(|key| {
         let ttl: i64 = match stage.group() {
             Some(group) => group.query(key, &["PTTL", key]),
             None => stage.redis_with_retry(&["PTTL", key]),
         };
         let has_fence = key.ends_with(":fl:f") || key.ends_with("watermark:fl:w");
-        !(key.ends_with("history:fl:w") || has_fence && (0..MAX_FENCE_RECORD_TTL).contains(&ttl))
+        let is_memo = key.ends_with("history:fl:w") || key.ends_with("pause:fl:w");
+        !(is_memo || is_swept_later(key) || has_fence && (0..MAX_FENCE_RECORD_TTL).contains(&ttl))
     });
     left
+}
+
+/// Whether this is the key that lists the leases on a server that may evict keys.
+fn is_ledger(key: &str) -> bool {
+    key.ends_with("held:fl:w")
 }
 
 /// Describes a lock's nodes on each server, unless all servers have none. A node that only some

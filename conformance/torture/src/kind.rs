@@ -36,11 +36,14 @@ pub enum FaultKind {
     ClockForward,
     /// The server's clock is set back.
     ClockBack,
-    /// One lock's key is deleted, as by eviction.
+    /// One lock's key is deleted.
+    Delete,
+    /// FLUSHALL.
+    Flush,
+    /// The server evicts all keys that have an expiry. A run with this kind has a server with the
+    /// policy `volatile-lru`.
     Evict,
-    /// The server itself evicts all keys.
-    EvictAll,
-    /// The server has no memory left.
+    /// The server has no memory left. With `volatile-lru`, it first evicts what it can.
     OutOfMemory,
     /// Requests and replies are delayed, independently on each connection.
     Delay,
@@ -78,7 +81,7 @@ pub enum FaultKind {
 
 impl FaultKind {
     /// Every kind.
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 34] = [
         Self::ClientStop,
         Self::ClientStopLong,
         Self::ClientKill,
@@ -93,8 +96,9 @@ impl FaultKind {
         Self::ScriptFlush,
         Self::ClockForward,
         Self::ClockBack,
+        Self::Delete,
+        Self::Flush,
         Self::Evict,
-        Self::EvictAll,
         Self::OutOfMemory,
         Self::Delay,
         Self::DropMessages,
@@ -131,8 +135,9 @@ impl FaultKind {
             Self::ScriptFlush => "script-flush",
             Self::ClockForward => "clock-forward",
             Self::ClockBack => "clock-back",
+            Self::Delete => "delete",
+            Self::Flush => "flush",
             Self::Evict => "evict",
-            Self::EvictAll => "evict-all",
             Self::OutOfMemory => "out-of-memory",
             Self::Delay => "delay",
             Self::DropMessages => "deaf",
@@ -170,22 +175,37 @@ impl FaultKind {
             self,
             Self::ServerRestartEmpty
                 | Self::ClockForward
-                | Self::Evict
-                | Self::EvictAll
+                | Self::Delete
+                | Self::Flush
                 | Self::FailOver
                 | Self::PrimaryKill
                 | Self::PrimaryStop
         )
     }
 
-    /// Whether `recovery_pause` keeps holders apart through this fault, as the old server has stopped.
+    /// Whether the recovery pause keeps holders apart through this fault, as the old server has
+    /// stopped. The default pause does so only for a holder that is back in time.
     pub const fn is_covered_by_pause(self) -> bool {
         matches!(self, Self::ServerRestartEmpty | Self::PrimaryKill)
     }
 
-    /// Whether the server loses its last fences, so that the next ones depend on its clock.
+    /// Whether the server may lose its last fences, so that the next ones depend on its clock.
     pub const fn forgets_fences(self) -> bool {
-        matches!(self, Self::ServerRestartEmpty | Self::EvictAll)
+        matches!(self, Self::ServerRestartEmpty | Self::Flush | Self::Evict | Self::OutOfMemory)
+    }
+
+    /// Whether this fault can keep a client from reaching the server.
+    pub const fn delays_clients(self) -> bool {
+        !matches!(
+            self,
+            Self::ClientBlock
+                | Self::ClientFork
+                | Self::ScriptFlush
+                | Self::ClockBack
+                | Self::Delete
+                | Self::Evict
+                | Self::DropMessages
+        )
     }
 
     /// Whether this fault can be injected on the backend.
@@ -198,7 +218,7 @@ impl FaultKind {
                 | Self::ClientKill
                 | Self::ClientBlock
                 | Self::ClientFork
-                | Self::Evict
+                | Self::Delete
         );
         let on_network = matches!(self, Self::Delay | Self::CutReply | Self::BlackHole | Self::Cut);
         let of_group = matches!(self, Self::FailOver | Self::PrimaryKill | Self::PrimaryStop);

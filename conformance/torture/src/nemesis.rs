@@ -82,6 +82,11 @@ impl<'a> Injector<'a> {
 /// The largest backward step of the server's clock, in ms.
 pub(crate) const LONGEST_STEP_BACK: u64 = 4_000;
 
+/// How long the default recovery pause lasts on Redis, in ms, with the time that holders add.
+pub(crate) const SHORT_PAUSE: u64 = 1_400;
+/// How long that pause can last on a server that has lost the pause's memo, in ms.
+pub(crate) const LONGEST_PAUSE: u64 = 10_000;
+
 /// How much longer a lock may take to recover after a fault of this kind, in ns.
 pub(crate) const fn extra_recovery_time(kind: FaultKind) -> u64 {
     let ms = match kind {
@@ -92,7 +97,7 @@ pub(crate) const fn extra_recovery_time(kind: FaultKind) -> u64 {
         | FaultKind::ClientKill
         | FaultKind::ClientBlock
         | FaultKind::ClientFork
-        | FaultKind::Evict
+        | FaultKind::Delete
         | FaultKind::ScriptFlush
         | FaultKind::ClockForward
         | FaultKind::Locked

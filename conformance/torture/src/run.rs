@@ -20,6 +20,7 @@ use fencelock_testserver::report;
 use crate::check::{Bounds, Verdict, check};
 use crate::event::EventKind;
 use crate::final_checks;
+use crate::kind::FaultKind;
 use crate::log::{self, Log};
 use crate::nemesis::{self, Injector, Plan};
 use crate::observer;
@@ -34,6 +35,8 @@ use crate::worker::{
 const WORKERS_PER_DRIVER: usize = 2;
 /// How many locks there are.
 const LOCKS: usize = 6;
+/// The settings of a Redis that evicts keys when a fault lowers its limit.
+const EVICTING: [&str; 4] = ["--maxmemory", "1gb", "--maxmemory-policy", "volatile-lru"];
 /// How long all drivers may take to start, and all workers to end.
 const LIMIT: Duration = Duration::from_secs(180);
 
@@ -53,7 +56,7 @@ pub struct Config {
     pub languages: &'static [Language],
     /// The faults to inject.
     pub plan: Plan,
-    /// The clients' `recovery_pause` on Redis, in s; 0 for none.
+    /// The clients' `recovery_pause` on Redis, in s; 0 for the default pause.
     pub recovery_pause: u64,
     /// Where the log is written.
     pub log: PathBuf,
@@ -72,13 +75,16 @@ impl Config {
         // Languages that lack a backend come last in the list, followed by Bun and Deno, which are
         // left out.
         let supported = LANGUAGES.iter().take(11).take_while(|language| language.supports(backend));
+        // An even seed gets a Redis that doesn't evict, as clients send it other scripts.
+        let mut plan = Plan::all(backend);
+        plan.kinds.retain(|kind| *kind != FaultKind::Evict || !seed.is_multiple_of(2));
         Self {
             time,
             seed,
             backend,
             processes: 2,
             languages: &LANGUAGES[..supported.count()],
-            plan: Plan::all(backend),
+            plan,
             recovery_pause: 0,
             log,
             ignores_expiry: false,
@@ -125,7 +131,10 @@ impl Drop for SetOnDrop<'_> {
 pub fn run(config: &Config) -> Result<Outcome, String> {
     let log = Log::create(&config.log).map_err(|error| format!("no log: {error}"))?;
     let stage = match config.backend {
-        Backend::Redis => Stage::open_durable(Vec::new()),
+        Backend::Redis if config.plan.kinds.contains(&FaultKind::Evict) => {
+            Stage::open_durable(Vec::new(), &EVICTING)
+        }
+        Backend::Redis => Stage::open_durable(Vec::new(), &[]),
         Backend::File => Stage::open(Vec::new(), Backend::File),
         Backend::ZooKeeper => Stage::open_ensemble(Vec::new()),
         Backend::Postgres => Stage::open_replicated_postgres(Vec::new()),

@@ -5,6 +5,10 @@ use std::collections::HashMap;
 use super::claims::Claim;
 use crate::event::{Event, EventKind};
 use crate::kind::FaultKind;
+use crate::seat::RESPONSE_TIMEOUT;
+
+/// How long a client waits for a response, in ns.
+const REQUEST_TIME: u64 = RESPONSE_TIMEOUT * 1_000_000;
 
 /// A fault. Times are ns on the boot clock.
 #[derive(Clone, Debug)]
@@ -27,7 +31,7 @@ pub(super) struct Faults {
     stalls: Vec<(u64, u64)>,
     first: u64,
     last: u64,
-    /// The clients' `recovery_pause`; 0 for none.
+    /// The clients' `recovery_pause`; 0 for the default.
     pause: u64,
 }
 
@@ -81,7 +85,8 @@ impl Faults {
 
     /// Whether a fault that voids mutual exclusion explains an overlap of two claims, or the order
     /// of their fences. It does if one claim may have been granted before the fault ended, so that
-    /// the server may have forgotten it, and the other was acquired after the fault began.
+    /// the server may have forgotten it, and the other was acquired after the fault began. A fault that
+    /// the default pause covers explains it only if the first holder may have been late.
     pub(super) fn explains_overlap(&self, lock: &str, one: &Claim, other: &Claim) -> bool {
         let outside = |fault: &&Fault| {
             fault.kind.voids_exclusion()
@@ -90,10 +95,28 @@ impl Faults {
         };
         self.all.iter().filter(outside).any(|fault| {
             let split = |earlier: &Claim, later: &Claim| {
-                earlier.granted <= fault.end && later.from >= fault.begin
+                earlier.granted <= fault.end
+                    && later.from >= fault.begin
+                    && (!fault.kind.is_covered_by_pause()
+                        || self.may_be_late(earlier, fault, later.from))
             };
             split(one, other) || split(other, one)
         })
+    }
+
+    /// Whether a stall or another fault may have kept a holder from restoring its lease between a
+    /// `loss` of data and the next grant.
+    fn may_be_late(&self, holder: &Claim, loss: &Fault, next_grant: u64) -> bool {
+        let meets = |begin: u64, end: u64| begin <= next_grant && end >= loss.begin;
+        let delays = |other: &&Fault| {
+            !std::ptr::eq(*other, loss)
+                && other.kind.delays_clients()
+                && other.driver.as_ref().is_none_or(|driver| *driver == holder.driver)
+        };
+        // A request that was lost in a fault has yet to time out.
+        let lasts_until = |other: &Fault| other.end.saturating_add(other.extra.min(REQUEST_TIME));
+        self.all.iter().filter(delays).any(|other| meets(other.begin, lasts_until(other)))
+            || self.stalls.iter().any(|&(begin, end)| meets(begin, end))
     }
 
     /// Whether a stall, or a fault aimed at this driver, overlaps the interval.

@@ -43,7 +43,7 @@ pub struct Bounds {
     pub heartbeat: u64,
     /// The tolerance for delays on a busy machine.
     pub slack: u64,
-    /// The clients' `recovery_pause` on Redis; 0 for none.
+    /// The clients' `recovery_pause` on Redis; 0 for the default.
     pub pause: u64,
 }
 

@@ -198,21 +198,40 @@ fn i1_only_a_fault_outside_the_promise_explains_an_overlap() {
     };
     for kind in FaultKind::ALL {
         let verdict = overlap(kind, None);
-        assert_eq!(verdict.overlaps_outside, u64::from(kind.voids_exclusion()), "{kind:?}");
-        assert_eq!(verdict.overlaps_inside, u64::from(!kind.voids_exclusion()), "{kind:?}");
+        let is_excuse = kind.voids_exclusion() && !kind.is_covered_by_pause();
+        assert_eq!(verdict.overlaps_outside, u64::from(is_excuse), "{kind:?}");
+        assert_eq!(verdict.overlaps_inside, u64::from(!is_excuse), "{kind:?}");
     }
-    assert_eq!(overlap(FaultKind::Evict, Some("x")).overlaps_outside, 1);
-    assert_eq!(overlap(FaultKind::Evict, Some("y")).overlaps_inside, 1);
+    assert_eq!(overlap(FaultKind::Delete, Some("x")).overlaps_outside, 1);
+    assert_eq!(overlap(FaultKind::Delete, Some("y")).overlaps_inside, 1);
+}
+
+#[test]
+fn i1_an_empty_restart_explains_an_overlap_only_if_the_holder_was_delayed() {
+    let is_excused = |kind, driver: Option<&str>, (begin, end)| {
+        let driver = driver.map(str::to_owned);
+        let log = LogBuilder::a_holds()
+            .fault(30, 35, FaultKind::ServerRestartEmpty, None)
+            .at(begin, EventKind::FaultStart { fault: 0, kind, lock: None, driver })
+            .at(end, EventKind::FaultEnd { fault: 0, had_effect: true, extra: 0 });
+        log.grant(50, "b", 2).end(60, "a").verdict().overlaps_inside == 0
+    };
+    assert!(is_excused(FaultKind::ClientStop, Some("driver of a"), (25, 45)));
+    assert!(is_excused(FaultKind::BlackHole, None, (36, 45)));
+    assert!(!is_excused(FaultKind::ClientStop, Some("driver of b"), (25, 45)));
+    assert!(!is_excused(FaultKind::ClientStop, Some("driver of a"), (15, 25)));
+    assert!(!is_excused(FaultKind::BlackHole, None, (52, 55)));
+    assert!(!is_excused(FaultKind::Evict, None, (36, 45)));
 }
 
 #[test]
 fn i1_a_fault_does_not_explain_claims_entirely_before_or_after_it() {
-    let fault = |begin, end| LogBuilder::default().fault(begin, end, FaultKind::EvictAll, None);
+    let fault = |begin, end| LogBuilder::default().fault(begin, end, FaultKind::Flush, None);
     // Both were requested after the fault.
     let after = fault(1, 3).request(5, "a").grant(10, "a", 1).request(20, "b").grant(50, "b", 2);
     assert_eq!(after.end(60, "a").verdict().overlaps_inside, 1);
     // Both were acquired before the fault.
-    let before = LogBuilder::a_holds().grant(50, "b", 2).fault(55, 56, FaultKind::EvictAll, None);
+    let before = LogBuilder::a_holds().grant(50, "b", 2).fault(55, 56, FaultKind::Flush, None);
     assert_eq!(before.end(60, "a").verdict().overlaps_inside, 1);
 }
 
@@ -220,9 +239,9 @@ fn i1_a_fault_does_not_explain_claims_entirely_before_or_after_it() {
 fn i1_a_fault_does_not_explain_claims_that_were_only_waiting_during_it() {
     // Both were requested before the fault, but their remaining times show that they were granted
     // later.
-    let log = LogBuilder::a_and_b_request().fault(30, 35, FaultKind::EvictAll, None);
+    let log = LogBuilder::a_and_b_request().fault(30, 35, FaultKind::Flush, None);
     assert_eq!(log.grant(47, "a", 1).grant(50, "b", 2).end(60, "a").verdict().overlaps_inside, 1);
-    let log = LogBuilder::a_and_b_request().fault(30, 35, FaultKind::EvictAll, None);
+    let log = LogBuilder::a_and_b_request().fault(30, 35, FaultKind::Flush, None);
     assert_eq!(log.grant(45, "a", 1).grant(50, "b", 2).end(60, "a").verdict().overlaps_outside, 1);
 }
 
@@ -293,7 +312,7 @@ fn i3_the_store_must_refuse_the_older_of_two_holders() {
     let log = |accepted| {
         LogBuilder::a_holds()
             .read(11, 1, true)
-            .fault(30, 35, FaultKind::Evict, Some("x"))
+            .fault(30, 35, FaultKind::Delete, Some("x"))
             .grant(50, "b", 2)
             .read(51, 2, true)
             .write(52, 1, accepted, 0, 0)
