@@ -4,7 +4,7 @@
 use fencelock_sim::Feature::{
     Election, FirstPause, Lanes, Linger, LongHolds, NoInfo, Once, Periodic, Readers, Sets, Slots,
 };
-use fencelock_sim::{Plan, Rule, ms};
+use fencelock_sim::{Feature, Plan, Rule, ms};
 
 use crate::directed::{assert_no_rule_is_broken, plans};
 use crate::pause::with_early_partitions;
@@ -36,6 +36,12 @@ fn the_first_pause_of_a_server_fails_no_call() {
         let plans = plans(backend, &[FirstPause, Sets, Once, Periodic], &[("flush-scripts", 53)]);
         assert_no_rule_is_broken(plans.take(2));
     }
+}
+
+#[test]
+fn a_wait_that_begins_in_a_pause_keeps_its_timeout() {
+    let plans = plans("redis", &[Feature::FixedExpiry], &[("restart", 1)]);
+    assert_no_rule_is_broken(plans.take(20));
 }
 
 #[test]

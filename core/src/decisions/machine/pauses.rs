@@ -32,11 +32,13 @@ impl PendingAcquire {
         (within >= (now + left).since(self.since)).then_some((at, WaitLimit::Once(rest)))
     }
 
-    /// The limit for the try that follows the default pause. The acquire gets back the time that it
-    /// has lost, which is at most the length of that pause.
-    fn limit_after_short_pause(&self) -> WaitLimit {
+    /// The limit for the try that follows the default pause, `at` its end. The acquire keeps the rest
+    /// of its time, or gets back the time that it has lost, which is at most the length of that pause.
+    fn limit_after_short_pause(&self, at: Moment) -> WaitLimit {
         match self.wait_limit {
-            WaitLimit::For(time) => WaitLimit::For(time.min(AWAITED_PAUSE)),
+            WaitLimit::For(time) => {
+                WaitLimit::For((self.since + time).since(at).max(time.min(AWAITED_PAUSE)))
+            }
             limit => limit,
         }
     }
@@ -53,7 +55,8 @@ impl Machine {
         let Some(left) = error.pause_left() else { return false };
         let next_try = if self.recovery_pause == RecoveryPause::Short && left <= AWAITED_PAUSE {
             // The default pause counts as connecting, so it fails no call.
-            Some((self.now + left.max(MIN_PAUSE_WAIT), acquire.limit_after_short_pause()))
+            let at = self.now + left.max(MIN_PAUSE_WAIT);
+            Some((at, acquire.limit_after_short_pause(at)))
         } else {
             acquire.next_try_of_job(left, self.now)
         };
