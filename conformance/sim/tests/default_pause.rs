@@ -45,6 +45,12 @@ fn a_wait_that_begins_in_a_pause_keeps_its_timeout() {
 }
 
 #[test]
+fn a_job_waits_for_a_marker_that_another_node_has_lost() {
+    let plans = plans("cluster", &[Once, Periodic], &[("snapshot", 3), ("restart-stale", 1)]);
+    assert_no_rule_is_broken(plans.take(12));
+}
+
+#[test]
 fn finds_a_restart_without_a_pause() {
     let bug = Bug::Script("pause", "if has_changed or is_new and not has_paused", "if false");
     assert_finds(bug, Rule::LeaseIsKept, plans("redis", &[LongHolds], STALE_RESTART));

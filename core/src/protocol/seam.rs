@@ -123,11 +123,13 @@ pub(crate) struct ServerStatus {
     pub(crate) number: ServerId,
     /// When the server last took over from another one; [`Moment::PAST`] if it never did.
     pub(crate) failed_over_at: Moment,
+    /// When the server's last recovery pause should end, unless the client knows that it has ended.
+    pub(crate) pause_ends: Option<Moment>,
 }
 
 impl Default for ServerStatus {
     fn default() -> Self {
-        Self { number: ServerId::ONLY, failed_over_at: Moment::PAST }
+        Self { number: ServerId::ONLY, failed_over_at: Moment::PAST, pause_ends: None }
     }
 }
 

@@ -102,6 +102,9 @@ pub(crate) trait Servers {
 
     /// Why the server now refuses a lease that it last confirmed at `confirmed`.
     fn loss_reason_of(&self, lock: &str, confirmed: Moment) -> LossReason;
+
+    /// The [`ServerStatus::pause_ends`] of a lock's server.
+    fn pause_end_of(&self, lock: &str) -> Option<Moment>;
 }
 
 impl<F: Fn(&str) -> ServerStatus> Servers for F {
@@ -119,5 +122,9 @@ impl<F: Fn(&str) -> ServerStatus> Servers for F {
 
     fn loss_reason_of(&self, lock: &str, confirmed: Moment) -> LossReason {
         self(lock).loss_reason_of(confirmed)
+    }
+
+    fn pause_end_of(&self, lock: &str) -> Option<Moment> {
+        self(lock).pause_ends
     }
 }

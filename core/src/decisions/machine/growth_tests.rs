@@ -38,6 +38,10 @@ impl Servers for OneServer {
     fn loss_reason_of(&self, _: &str, _: Moment) -> LossReason {
         LossReason::Expired
     }
+
+    fn pause_end_of(&self, _: &str) -> Option<Moment> {
+        None
+    }
 }
 
 /// A machine, and a server on which every lock is taken.

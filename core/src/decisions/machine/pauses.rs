@@ -2,16 +2,18 @@
 
 use std::time::Duration;
 
-use super::Machine;
 use super::attempts::Caller;
 use super::background_jobs::BackgroundJob;
 use super::holder_lookups::HolderLookup;
+use super::jobs::MarkerStage;
 use super::pending_acquires::{AcquireStage, PendingAcquire};
+use super::{Machine, Servers};
 use crate::base::clock::Moment;
 use crate::base::error::Error;
 use crate::base::impossible::impossible;
 use crate::base::recovery_pause::{AWAITED_PAUSE, RecoveryPause};
 use crate::decisions::attempt::WaitLimit;
+use crate::protocol::pause_error;
 
 /// The shortest wait for the end of a recovery pause, as a server rounds the time that is left.
 const MIN_PAUSE_WAIT: Duration = Duration::from_millis(10);
@@ -45,6 +47,32 @@ impl PendingAcquire {
 }
 
 impl Machine {
+    /// Repeats the lookup that would start a job, if the marker's server is in a recovery pause: the
+    /// last run's marker may not be restored yet. The job's lock can be from before the pause, or from
+    /// another node of a cluster. Returns whether the lookup is repeated.
+    pub(super) fn await_restored_marker(
+        &mut self,
+        caller: Caller,
+        stage: MarkerStage,
+        servers: &dyn Servers,
+    ) -> bool {
+        let (MarkerStage::Checking(_), Some(acquire)) = (stage, self.pending_acquires.get(&caller))
+        else {
+            return false;
+        };
+        // Only the server's reply ends the default pause.
+        let lasts = |ends: &Moment| self.recovery_pause == RecoveryPause::Short || self.now < *ends;
+        let ends = servers.pause_end_of(&acquire.current_lock().marker_name()).filter(lasts);
+        let Some(left) = ends.map(|ends| ends.since(self.now)) else { return false };
+        if left <= AWAITED_PAUSE || acquire.next_try_of_job(left, self.now).is_some() {
+            let at = self.now + (left + MIN_PAUSE_WAIT).min(MAX_PAUSE_WAIT);
+            self.background_jobs.add(BackgroundJob::ContinueAcquire(caller), at);
+        } else {
+            self.schedule_marker_retry(caller, AcquireStage::Marker(stage), pause_error(left));
+        }
+        true
+    }
+
     /// Delays an acquire that has failed with the error of a recovery pause, if it is to outlast that
     /// pause. Returns whether it does.
     pub(super) fn await_pause_end(&mut self, caller: Caller, error: &Error) -> bool {
