@@ -150,7 +150,9 @@ fn eviction_bugs() -> Vec<Control> {
         ("an evicted lock that is not rebuilt", Bug::Scripts(lock_not_rebuilt)),
         ("readers whose keys can be evicted", Bug::Scripts(sharers_evictable)),
     ]
-    .map(|(name, bug)| control(name, "a server that evicts keys", bug, &[Rule::LeaseKept]))
+    .map(|(name, bug)| {
+        control(name, "a server that evicts keys", bug, &[Rule::LeaseKept, Rule::NoFalseLoss])
+    })
     .into()
 }
 

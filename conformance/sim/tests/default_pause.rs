@@ -77,7 +77,7 @@ fn finds_a_pause_that_ends_within_a_second() {
     };
     let round = [("snapshot", 3), ("restart-stale", 0), ("partition", 1)];
     let plans = plans("redis", &[Election], &round).map(with_brief_partitions);
-    assert_finds(Bug::Script("pause", "= 1100,", "= 550,"), Rule::Exclusion, plans);
+    assert_finds(Bug::Script("pause", "= 1100,", "= 550,"), Rule::LeaseIsKept, plans);
 }
 
 #[test]
