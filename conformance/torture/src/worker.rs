@@ -216,7 +216,8 @@ impl<'a> Worker<'a> {
             _ => (false, false),
         };
         let timeout = *self.rng.choice(&[30, 300, 3000, 8000]).unwrap_or(&3000);
-        let id = format!("{}.{}", self.name, LAST.fetch_add(1, Ordering::Relaxed));
+        // With a dot before the number, a driver would take this for a lease of a set.
+        let id = format!("{}_{}", self.name, LAST.fetch_add(1, Ordering::Relaxed));
         let mut fields = Fields::default()
             .with("client", "c")
             .with("lease", &id)
