@@ -2,9 +2,10 @@
 //! of the default recovery pause each.
 
 use fencelock_sim::Feature::{
-    Election, FirstPause, Lanes, Linger, LongHolds, NoInfo, Once, Periodic, Readers, Sets, Slots,
+    Election, FirstPause, FixedExpiry, Lanes, Linger, LongHolds, NoInfo, Once, Periodic, Readers,
+    Sets, Slots,
 };
-use fencelock_sim::{Feature, Plan, Rule, ms};
+use fencelock_sim::{Plan, Rule, ms};
 
 use crate::directed::{assert_no_rule_is_broken, plans};
 use crate::pause::with_early_partitions;
@@ -40,7 +41,7 @@ fn the_first_pause_of_a_server_fails_no_call() {
 
 #[test]
 fn a_wait_that_begins_in_a_pause_keeps_its_timeout() {
-    let plans = plans("redis", &[Feature::FixedExpiry], &[("restart", 1)]);
+    let plans = plans("redis", &[FixedExpiry], &[("restart", 1)]);
     assert_no_rule_is_broken(plans.take(20));
 }
 

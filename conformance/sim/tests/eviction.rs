@@ -2,8 +2,8 @@
 //! guard each.
 
 use fencelock_sim::Feature::{
-    Eviction, FixedExpiry, Lanes, Linger, LongHolds, NoInfo, Once, Passing, Periodic, Readers,
-    Sets, Slots,
+    Election, Eviction, FixedExpiry, Lanes, Linger, LongHolds, NoInfo, Once, Passing, Periodic,
+    Readers, Sets, Slots,
 };
 use fencelock_sim::{Feature, Plan, Rule};
 
@@ -30,6 +30,12 @@ fn eviction_costs_no_lease_and_repeats_no_job() {
             assert_no_rule_is_broken(plans.filter(|it| !it.to_string().contains("min_")).take(1));
         }
     }
+}
+
+#[test]
+fn a_renewal_creates_no_key_that_has_yet_to_move() {
+    let plans = plans("cluster", &[Eviction, Election], &[("move-slot", 6)]);
+    assert_no_rule_is_broken(plans.take(12));
 }
 
 #[test]

@@ -128,6 +128,17 @@ impl Redis {
         true
     }
 
+    /// Counts the keys of the moving slot that both servers have, if this node is the new one.
+    pub(super) fn count_copied_keys(&self, node: NodeId) -> usize {
+        let Some((slot, _)) = self.slots.moving.filter(|(_, to)| self.shards[*to].primary == node)
+        else {
+            return 0;
+        };
+        let source = &self.servers[self.shards[self.slots.shard_of(slot)].primary].keyspace;
+        let keys = self.servers[node].keyspace.keys().filter(|(key, _)| slot_of_key(key) == slot);
+        keys.filter(|(key, _)| source.entry(key).is_some()).count()
+    }
+
     /// Moves the remaining keys, and gives the slot to its new shard.
     pub fn end_move(&mut self, io: &mut Io) {
         while self.move_key(io) {}

@@ -14,6 +14,7 @@ use crate::deployment::LockState;
 use crate::io::Io;
 use crate::network::{NodeId, SocketId};
 use crate::rules::sets::{self, Member};
+use crate::violation::Rule;
 use crate::workload::ELECTION;
 
 thread_local! {
@@ -140,10 +141,15 @@ impl Redis {
             locks.iter().map(|of| (of[0], self.servers[node].keyspace.get(of[0]))).collect();
         let set = (&*name == "acquire_set").then(|| self.read_set(keys, arguments, io));
         let is_primary = self.servers[node].is_primary;
+        let copied = self.count_copied_keys(node);
         let keyspace = self.keyspace(node, io.now);
         keyspace.set_read_only(!is_primary);
         let (reply, published) =
             SCRIPTS.with_borrow(|scripts| scripts.run(keyspace, &hash, keys, arguments));
+        if self.count_copied_keys(node) > copied {
+            let message = format!("{name} has created a key that has yet to move to node {node}");
+            io.fail(Rule::NothingLeft, None, message);
+        }
         if let Some(mut members) = set {
             for member in &mut members {
                 member.after = self.state_of(&member.name, now);

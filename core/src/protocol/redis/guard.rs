@@ -17,9 +17,12 @@ const LONG_RETENTION_MS: u64 = 604_800_000;
 impl CommandBuilder {
     /// Wraps a finished call in the guard, if the server may evict keys. Every call passes through
     /// here once, before it is sent.
+    ///
+    /// A call to a node that is importing the lock's slot stays plain. The guard would create keys
+    /// there that the old node still has, and their migration would then fail.
     #[inline]
     pub fn guard(&self, call: Call) -> Call {
-        if self.may_evict { self.with_guard(call) } else { call }
+        if self.may_evict && !call.asking { self.with_guard(call) } else { call }
     }
 
     fn with_guard(&self, mut call: Call) -> Call {

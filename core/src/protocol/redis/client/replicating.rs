@@ -261,9 +261,9 @@ impl Servers {
             job.times.sent = now;
             for (at, count) in ranges(job) {
                 let claims = &job.claims[at..at + count];
-                let call = renewal_call(&server.commands, claims, job.migration.is_split);
-                let mut call = server.commands.guard(call);
+                let mut call = renewal_call(&server.commands, claims, job.migration.is_split);
                 call.asking = job.migration.asking;
+                let mut call = server.commands.guard(call);
                 call.command = call.with_source();
                 state.call(
                     call,
