@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.io.File;
 import java.io.IOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
@@ -54,6 +55,7 @@ class SlowLinkTest {
     while (!listens()) {
       Thread.sleep(5);
     }
+    skipFirstPause();
     background(() -> {
       while (true) {
         serve(proxy.accept(), new Socket(host, port));
@@ -74,6 +76,14 @@ class SlowLinkTest {
     } finally {
       server.destroyForcibly().waitFor();
     }
+  }
+
+  /** Loads the script that a server has once its first recovery pause is over. */
+  private void skipFirstPause() throws Exception {
+    Process load = new ProcessBuilder("redis-cli", "-p", "" + port, "-x", "script", "load")
+        .redirectInput(new File("../../../core/src/protocol/redis/lua/pause.lua"))
+        .start();
+    assertEquals(0, load.waitFor());
   }
 
   private boolean listens() {

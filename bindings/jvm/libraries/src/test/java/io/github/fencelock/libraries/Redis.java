@@ -19,12 +19,14 @@ final class Redis implements AutoCloseable {
   static final String USER = "app";
   static final String PASSWORD = "p@ss:/?#%+&= ä";
   static final Duration HANG_LIMIT = Duration.ofSeconds(60);
+  /** The script that a server has once its first recovery pause is over. */
+  private static final Path PAUSE_SCRIPT = Path.of("../../../core/src/protocol/redis/lua/pause.lua");
 
   int port;
   final Path socket;
   private Process process;
 
-  /** Starts a server with these lines of configuration, in which PORT is its port. */
+  /** Starts a server with these lines of configuration, in which PORT is its port. It skips its first pause. */
   Redis(Path parent, String... lines) throws IOException {
     Path folder = Files.createTempDirectory(parent, "r");
     socket = folder.resolve("s");
@@ -34,6 +36,8 @@ final class Redis implements AutoCloseable {
         throw new IOException("redis-server does not start: " + Files.readString(folder.resolve("log")));
       }
     }
+    // A Sentinel refuses the script, and needs none.
+    cli("script", "load", Files.readString(PAUSE_SCRIPT));
   }
 
   /** Starts the server on a new port. Returns false if it has exited. */

@@ -1,5 +1,6 @@
 package io.github.fencelock.shedlock
 
+import java.io.File
 import java.nio.file.Path
 
 /** A private server on a Unix socket. */
@@ -14,6 +15,8 @@ internal class Redis(folder: Path) : AutoCloseable {
             check(server.isAlive) { "redis-server has exited: ${folder.resolve("log").toFile().readText()}" }
             Thread.sleep(10)
         }
+        // With this script, clients take the server for one whose first recovery pause is over.
+        cli("script", "load", File("../../../core/src/protocol/redis/lua/pause.lua").readText())
     }
 
     private fun startCli(vararg words: String): Process =
