@@ -177,7 +177,8 @@ func TestAfterALossALockerStillExcludesItsOwnGoroutines(t *testing.T) {
 
 func TestALockerWaitsThroughAnOutage(t *testing.T) {
 	redis, hasWarned := testredis.Start(t), watchLog(t, "tries again")
-	client, err := Connect(t.Context(), redis.URL())
+	// The pause after an empty restart would only prolong the outage, by 10 s.
+	client, err := Connect(t.Context(), redis.URL()+"?recovery_pause=0")
 	expect(t, err, nil)
 	defer client.Close()
 	locker := client.Locker("a", WaitAtMost(100*time.Millisecond))

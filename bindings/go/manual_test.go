@@ -56,7 +56,7 @@ func TestTheManualsFencedFileGrows(t *testing.T) {
 }
 
 func TestTheManualsCredentialsLogIn(t *testing.T) {
-	url := testredis.Start(t, "user default off", "user app on >secret ~* &* +@all").URL()
+	url := testredis.Start(t, "requirepass other", "user app on >secret ~* &* +@all").URL()
 	ctx, tokenPath := t.Context(), filepath.Join(t.TempDir(), "token")
 	must(t, os.WriteFile(tokenPath, []byte("secret"), 0o600))
 	client, err := fencelock.Connect(ctx, url, fencelock.Credentials(

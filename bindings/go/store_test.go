@@ -44,6 +44,9 @@ func run(m *testing.M) int {
 		// The socket's file exists before the server listens.
 		if socket, err := net.Dial("unix", redisSocket); err == nil {
 			socket.Close()
+			if err := testredis.SkipFirstPause(redisSocket); err != nil {
+				panic(err)
+			}
 			return m.Run()
 		} else if time.Since(begun) > testredis.HangLimit {
 			panic("redis-server does not listen")

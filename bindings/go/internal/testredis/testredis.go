@@ -2,10 +2,14 @@
 package testredis
 
 import (
+	"bufio"
+	"errors"
+	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"testing"
@@ -46,6 +50,7 @@ func FreePort(t testing.TB) string {
 }
 
 // Start starts a server with these lines of configuration. A line that begins with "sentinel" makes it a Sentinel.
+// The server skips its first recovery pause.
 func Start(t testing.TB, lines ...string) *Server {
 	t.Helper()
 	// The folder of a test may be too long for a socket's path.
@@ -61,14 +66,59 @@ func Start(t testing.TB, lines ...string) *Server {
 	})
 	usual := []string{"bind 127.0.0.1", "port " + port, "unixsocket " + strconv.Quote(s.Socket), "dir " + folder, `save ""`}
 	text := strings.Join(append(usual, lines...), "\n")
-	if strings.Contains(text, "\nsentinel ") {
+	isSentinel := strings.Contains(text, "\nsentinel ")
+	if isSentinel {
 		s.arguments = append(s.arguments, "--sentinel")
 	}
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	s.Resume()
+	if !isSentinel {
+		Must(t, SkipFirstPause(s.Socket, login(lines)...))
+	}
 	return s
+}
+
+// login returns the commands that log in to a server with these lines of configuration, if it has a password.
+func login(lines []string) (commands []string) {
+	for _, line := range lines {
+		if password, found := strings.CutPrefix(line, "requirepass "); found {
+			commands = append(commands, "AUTH "+password)
+		}
+	}
+	return commands
+}
+
+// SkipFirstPause makes clients take the server at a Unix socket for one whose first recovery pause is over. It
+// first sends the given inline commands.
+func SkipFirstPause(socket string, commands ...string) error {
+	script, err := readPauseScript()
+	if err != nil {
+		return err
+	}
+	connection, err := net.Dial("unix", socket)
+	if err != nil {
+		return err
+	}
+	defer connection.Close()
+	load := fmt.Sprintf("*3\r\n$6\r\nSCRIPT\r\n$4\r\nLOAD\r\n$%d\r\n%s", len(script), script)
+	replies := bufio.NewReader(connection)
+	for _, command := range append(commands, load) {
+		fmt.Fprintf(connection, "%s\r\n", command)
+		if reply, err := replies.ReadString('\n'); err != nil {
+			return err
+		} else if reply[0] == '-' {
+			return errors.New(reply)
+		}
+	}
+	return nil
+}
+
+// readPauseScript returns the script that a server has once its first recovery pause is over.
+func readPauseScript() ([]byte, error) {
+	_, here, _, _ := runtime.Caller(0)
+	return os.ReadFile(filepath.Join(filepath.Dir(here), "../../../../core/src/protocol/redis/lua/pause.lua"))
 }
 
 // URL returns the URL of the server's database 0.
