@@ -373,17 +373,15 @@ class RolloutTest {
   }
 
   @Test
-  void aClientThatMayOnlyUseItsJobsNamesRunsThem() throws Exception {
-    redis.cli("acl", "setuser", "shop", "on", ">word", "~shop:*", "~{shop:*", "&*", "+@all");
+  void aClientThatMayOnlyUseItsJobsKeysRunsThem() throws Exception {
+    redis.cli("acl", "setuser", "shop", "on", ">word", "&*", "+@all");
+    redis.cli("acl", "setuser", "shop", "~job-lock:default:shop:*", "~{job-lock:default:shop:*");
     try (Client client = Fencelock.connect("redis://shop:word@" + redis.address())) {
       var limited = new FencelockLockProvider(client);
       excludes(limited, new FencelockLockProvider(client), "shop:a");
-      assertThat(secondsOf("shop:a")).isPositive();
+      assertThat(secondsOf("job-lock:default:shop:a")).isPositive();
       assertThatThrownBy(() -> limited.lock(job("other", Duration.ZERO))).isInstanceOf(DeniedException.class)
           .hasMessageContaining("job-lock:default:other");
-      // This constructor promises to exclude ShedLock's provider, which needs the prefixed key.
-      var prefixed = new FencelockLockProvider(client, "default");
-      assertThatThrownBy(() -> prefixed.lock(job("shop:b", Duration.ZERO))).isInstanceOf(DeniedException.class);
     }
   }
 
