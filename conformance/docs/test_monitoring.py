@@ -200,8 +200,6 @@ def trouble(on: Stack, client: fencelock.Client, url: str, folder: Path) -> None
         client.lock("order-0", group="orders"),
         running(*job("audit", "order-0", "true")),
     ):
-        admin.config_set("maxmemory", "1gb", "maxmemory-policy", "allkeys-lru")
-        expect(on, "ServerMayEvict")
         expect(on, "LongWait", 'fencelock_lock="order-0", fencelock_group="orders"')
         expect(on, "AcquiresFail", 'fencelock_group="orders", fencelock_outcome="acquire_timeout"')
         expect(on, "LongHold", 'fencelock_lock="import"')
@@ -210,6 +208,10 @@ def trouble(on: Stack, client: fencelock.Client, url: str, folder: Path) -> None
         assert not firing(on, "JobMissing", 'fencelock_lock="cleanup"')
         expect(on, "JobHangs", 'fencelock_job="import"')
         expect(on, "JobWithoutSuccess", 'fencelock_job="report"')
+        # A client that connects under this policy gets no lock, so no step here starts one.
+        admin.config_set("maxmemory", "1gb", "maxmemory-policy", "allkeys-lru")
+        expect(on, "ServerMayEvict")
+        admin.config_set("maxmemory-policy", "noeviction")
         assert subprocess.run(job("import", "import", "-n", "true")).returncode == 75
         lease = client.lock("cart-forced", group="carts").acquire()
         client.force_release(lease.name)
