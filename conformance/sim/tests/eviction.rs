@@ -59,6 +59,6 @@ fn finds_sharers_whose_keys_can_be_evicted() {
 
 #[test]
 fn finds_a_released_record_that_stays_for_ever() {
-    let bug = Bug::Script("release", "redis.pcall('PEXPIRE', KEYS[2], '120000')", "");
+    let bug = Bug::Script("release", "try('PEXPIRE', KEYS[2], '120000')", "");
     assert_finds(bug, Rule::NothingLeft, evictions("redis", &[]));
 }

@@ -283,6 +283,7 @@ impl Redis {
         let moved = if lock == SET_LOCKS[0] { &SET_LOCKS[..] } else { &[lock] };
         for lock in moved {
             self.disturb_moved_lock(io, lock, length);
+            self.note_moved_lock(io, lock, until);
         }
     }
 

@@ -32,7 +32,7 @@ fn side_key(lock: &str, suffix: &str) -> String {
 
 /// The value and the last ms of a lock's key as the guard would rebuild it: from a record without an
 /// expiry, and from the last end in `h`.
-fn evicted_holder(keyspace: &Keyspace, lock: &str) -> Option<(Bytes, i64)> {
+pub(super) fn evicted_holder(keyspace: &Keyspace, lock: &str) -> Option<(Bytes, i64)> {
     let record = keyspace.entry(side_key(lock, "f")).filter(|record| record.expires.is_none())?;
     let (Data::Text(record), Data::Zset(ends)) =
         (&record.data, &keyspace.entry(side_key(lock, "h"))?.data)

@@ -100,6 +100,8 @@ pub struct Redis {
     has_info: bool,
     /// Whether the servers have the policy `volatile-lru`.
     may_evict: bool,
+    /// The locks whose slots have moved, each with the end of its move.
+    moved_locks: Vec<(&'static str, Duration)>,
 }
 
 #[derive(Debug)]
@@ -231,6 +233,7 @@ impl Redis {
             pause: Pause::default(),
             has_info: true,
             may_evict: false,
+            moved_locks: Vec::new(),
         }
     }
 

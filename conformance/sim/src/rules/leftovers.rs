@@ -163,7 +163,10 @@ fn deadline(
     {
         return Duration::MAX;
     }
-    let is_freed_at_once = was_released && owner.access == Access::Exclusive && !owner.is_fixed;
+    // In a move, a release reaches only the lock's own key. The guard's copy is cancelled afterwards.
+    let has_copy = cx.plan.has(Feature::Eviction) || cx.plan.has(Feature::NoInfo);
+    let is_freed_at_once =
+        was_released && owner.access == Access::Exclusive && !owner.is_fixed && !has_copy;
     let thawed = frozen_at.filter(|_| !is_freed_at_once).map(|at| at + RETRY_TIME);
     let since = since.max(thawed.max(repeated_at).max(expired_at).unwrap_or_default());
     // A release that is sent on a dead connection is retried after the response timeout.
