@@ -33,6 +33,8 @@ fn excuse_moved_lock(io: &mut Io, lock: &str, until: Duration) {
     let lasting =
         Disturbance { until: until.max(io.now), ..Disturbance::outage(io.now, Duration::ZERO) };
     let lock = Some(lock.to_owned());
+    // The lock's key and the guard's copy may then disagree about the lease.
+    let lasting = Disturbance { undoes_writes: true, ..lasting };
     io.disturb(Disturbance { lock, loses_data: true, breaks_exclusion: true, ..lasting });
 }
 
