@@ -8,9 +8,11 @@ use fencelock::{Error, ErrorKind};
 use super::{Caller, Step};
 use crate::defect::Defect;
 use crate::disturbance::Subject;
+use crate::extras::LONG_OUTAGE;
 use crate::host::Process;
 use crate::ms;
 use crate::plan::WORK_TIME;
+use crate::rules::PROMPT;
 use crate::violation::Rule;
 use crate::workload::{ELECTION, Role, Task};
 use crate::world::Context;
@@ -162,7 +164,13 @@ impl Caller {
         // In a recovery pause of Redis, a client sends no acquire, so it notices the outage late.
         let subject = Subject { client: self.id.client, lock: ELECTION, shard: None };
         let mut faults = cx.io.disturbances.affecting(subject, cx.io.now, cx.io.now);
-        let is_paused = is_paused || faults.any(|one| one.pauses_grants && cx.io.now < one.until);
+        // Only the server ends the default pause, so that lasts if the outage has begun in it.
+        let has_outage_until = |end| cx.plan.has_fault(LONG_OUTAGE, Duration::ZERO, end + PROMPT);
+        let is_paused = is_paused
+            || faults.any(|one| {
+                one.pauses_grants && cx.io.now < one.until
+                    || one.delays_acquires && has_outage_until(one.until)
+            });
         match self.role {
             Role::Campaigner { at, outlasts: false } if at == cx.io.now && !is_paused => {
                 GIVE_UP_TIME
