@@ -13,9 +13,8 @@ import argparse
 import contextlib
 import os
 
-from harness.server import Server
-
 import fencelock
+from harness.server import Server
 
 POLICIES = ("noeviction", "volatile-lru")
 

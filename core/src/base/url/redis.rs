@@ -475,6 +475,15 @@ impl UrlValues {
     }
 }
 
+fn parse_acceptance(text: &str) -> Result<bool> {
+    text.parse().map_err(|_| {
+        Error::invalid(
+            "the URL's danger_accept_unsafe_server is not true or false",
+            "leave it out, or write true",
+        )
+    })
+}
+
 /// Reads the part after `?`.
 fn parse_query(
     query: &str,
@@ -533,12 +542,7 @@ fn parse_query(
             "fence_retention" => parsed.fence_retention_ms = Some(parse_retention_ms(&value)?),
             "recovery_pause" => parsed.recovery_pause = parse_pause(&value)?,
             "danger_accept_unsafe_server" => {
-                parsed.accepts_unsafe_server = value.parse().map_err(|_| {
-                    Error::invalid(
-                        "the URL's danger_accept_unsafe_server is not true or false",
-                        "leave it out, or write true",
-                    )
-                })?;
+                parsed.accepts_unsafe_server = parse_acceptance(&value)?;
             }
             "protocol" => match value.as_str() {
                 "2" | "resp2" => parsed.resp2 = true,
