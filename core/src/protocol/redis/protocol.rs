@@ -288,9 +288,11 @@ impl CommandBuilder {
             call.command.arg(old.token.as_bytes()).number(old.fence).arg(&*claim.label);
             return self.with_retention(call, 5);
         }
-        if let Some(old) = &claim.supersedes {
+        // Unlike `acquire`, this script also writes on a full server. The job would run again otherwise.
+        if claim.is_marker {
+            let old = claim.supersedes.as_deref().unwrap_or_default();
             let mut call = self.granting_call(scripts::supersede(), &claim.name, EXCLUSIVE_KEYS);
-            call.add_owner_token(claim).number(claim.ttl_ms).arg(&**old).arg(&*claim.label);
+            call.add_owner_token(claim).number(claim.ttl_ms).arg(old).arg(&*claim.label);
             return self.with_retention(call, 4);
         }
         let mut call = match claim.token.mode() {

@@ -1,5 +1,5 @@
 -- supersede | KEYS L f q w [m] | ARGV token ttl old_hash label [retention] | fence · {busy}
--- Writes a done marker in place of the last run's. No client holds a marker, so none is notified.
+-- Writes a done marker, in place of the last run's if that has `old_hash`. No client holds a marker, so none is notified.
 local call = redis.call
 local WATERMARK, RETENTION = KEYS[5], ARGV[5]
 
