@@ -78,7 +78,7 @@ impl Injector<'_> {
         match kind {
             FaultKind::ServerRestartEmpty => LONGEST_PAUSE,
             FaultKind::ServerRestart if stage.backend == Backend::Redis => {
-                // Without the memo, as after a flush or an eviction, the server looks empty.
+                // Without the memo, as after a flush, the server looks empty.
                 let memos: Vec<String> = stage.redis_with_retry(&["KEYS", "*pause:fl:w"]);
                 if memos.is_empty() { LONGEST_PAUSE } else { SHORT_PAUSE }
             }

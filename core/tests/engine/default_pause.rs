@@ -16,7 +16,7 @@ use crate::proxy::{self, Action};
 use crate::recovery_pause::{await_restored, names_pause, periodic_job, take};
 use crate::several;
 
-const MEMO: &str = "fl:c:{0}pause:fl:w";
+pub(crate) const MEMO: &str = "fl:c:{0}pause:fl:w";
 /// The arguments for a server whose user `app` lacks `INFO`, also after a restart.
 const WITHOUT_INFO: [&str; 8] = ["--user", "app", "on", ">secret", "~*", "&*", "+@all", "-info"];
 

@@ -8,6 +8,7 @@ use fencelock::{ErrorKind, Expiry, LockSettings};
 use fencelock_testserver::{TestCluster, TestServer};
 
 use crate::common::{LONG_TTL, Stage, eventually, patient};
+use crate::default_pause::MEMO;
 use crate::either::{Kind, on_both_clients};
 use crate::proxy::{self, Action};
 use crate::recovery_pause::{periodic_job, take};
@@ -75,9 +76,10 @@ fn take_each_kind(client: &Client) -> Vec<Lease> {
     locks.map(take).into_iter().chain(set).chain([adopted]).collect()
 }
 
-/// The keys that have no expiry.
+/// The keys of locks that have no expiry.
 fn lasting_keys(stage: &Stage) -> Vec<String> {
     let mut keys: Vec<String> = stage.query("KEYS *");
+    keys.retain(|key| !key.ends_with(MEMO));
     keys.retain(|key| stage.query::<i64>(&format!("PTTL {key}")) == -1);
     keys
 }
@@ -147,6 +149,40 @@ fn a_finished_job_stays_done() {
     let later = connect(&stage.url());
     assert!(take(later.lock("once").once("1", None)).is_done());
     assert!(periodic_job(&later).try_acquire().unwrap().is_none());
+}
+
+#[test]
+fn a_job_that_ends_on_a_full_server_stays_done() {
+    for policy in ["volatile-lru", "noeviction"] {
+        let stage = with_policy(TestServer::start(), policy);
+        let client = connect(&stage.url());
+        let jobs = [take(client.lock("once").once("1", None)), take(periodic_job(&client))];
+        configure(&stage.server, "maxmemory", "1");
+        for job in jobs {
+            job.mark_done_with(None).unwrap();
+            job.release().unwrap();
+        }
+        client.close();
+        configure(&stage.server, "maxmemory", LIMIT);
+        let later = connect(&stage.url());
+        assert!(take(later.lock("once").once("1", None)).is_done(), "{policy}");
+        assert!(periodic_job(&later).try_acquire().unwrap().is_none(), "{policy}");
+    }
+}
+
+// Without its memo, a long pause would end early, and the next restart would count as empty.
+#[test]
+fn the_memo_of_the_recovery_pause_expires_only_where_it_cannot_be_evicted() {
+    let stage = Stage::new();
+    acl::grant(&stage, "app", &acl::rules(&stage));
+    let life_after_connect = |login: &str, prefix: &str| {
+        connect(&format!("{}?prefix={prefix}", stage.url().replace("//", login)));
+        stage.query::<i64>(&format!("PTTL {prefix}{MEMO}"))
+    };
+    assert!(life_after_connect("//", "a:") > DAY_MS);
+    assert_eq!(life_after_connect("//app:secret@", "hidden:"), -1);
+    set_policy(&stage.server, "volatile-lru");
+    assert_eq!([life_after_connect("//", "a:"), life_after_connect("//", "b:")], [-1, -1]);
 }
 
 #[test]

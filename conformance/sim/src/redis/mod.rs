@@ -447,7 +447,7 @@ impl Deployment for Redis {
                 let may_stay = match entry.expires.map(|expires| expires - keyspace.now_ms()) {
                     Some(_) if marker_keys.iter().any(|own| own.as_bytes() == &key[..]) => true,
                     Some(_) if key.ends_with(b"watermark:fl:w") => !has_proxy,
-                    Some(_) if key.ends_with(b"pause:fl:w") => true,
+                    _ if key.ends_with(b"pause:fl:w") => true,
                     Some(life) if key.ends_with(b":f") => {
                         has_proxy || keeps_records || life <= record_life
                     }

@@ -178,7 +178,8 @@ impl Redis {
         let is_in_time = loss.first_contact.is_some_and(|at| io.now < at + RETURN_TIME);
         let fault = &io.disturbances.0[loss.index];
         // These may remove the memo, or keep the client's request from counting.
-        let is_disturbed = io.disturbances.0[loss.index + 1..].iter().any(|it| !it.pauses_grants);
+        let is_disturbed =
+            io.disturbances.0[loss.index + 1..].iter().any(|it| !it.pauses_grants && !it.evicts);
         if is_in_time && !is_disturbed && loss.listeners.contains(&listener) {
             // The client's clock may be 2 % fast.
             let until = fault.restores_until.max(fault.from + PAUSE * 98 / 100);

@@ -41,10 +41,13 @@ end
 -- A client that can't see the id keeps the noted one, unless that is now in doubt.
 local new_id = id == '-' and began ~= now and noted_id or id
 local new = string.format('%s %.0f %.0f %s', new_id, began, ends, is_empty)
-if memo and new ~= stored then
+-- The memo must not be evicted: a pause would end early, and the next restart would count as an empty one.
+local memory = text_of(try('INFO', 'memory'))
+local may_expire = string.find(memory, 'maxmemory_policy:noeviction', 1, true) or string.find(memory, 'maxmemory:0', 1, true)
+if memo and (new ~= stored or not may_expire and try('PTTL', memo) ~= -1) then
   -- Start with a write that a full server allows: it then allows the other, too.
   local deleted = try('DEL', memo)
   if type(deleted) == 'table' and string.find(deleted.err or '', 'READONLY', 1, true) then return {} end
-  try('SET', memo, new, 'PX', MEMO_LIFE)
+  if may_expire then try('SET', memo, new, 'PX', MEMO_LIFE) else try('SET', memo, new) end
 end
 return {ends, math.max(0, ends - now), id}
