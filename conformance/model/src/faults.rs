@@ -230,14 +230,16 @@ impl World {
             Fault::SameToken => self.take_with_same_token(),
             Fault::Move => self.is_moving = true,
             Fault::Full => self.server.change(|keyspace| keyspace.set_out_of_memory(true)),
-            Fault::Foreign => {
-                let ttl = u64::try_from(FOREIGN_TTL.as_millis()).unwrap_or(0);
-                if self.server.change(|keyspace| keyspace.set_nx_px(L, FOREIGN, ttl)) {
-                    ctx.observe(Seen::Foreign);
-                    self.ledger.foreign = Some(valid_until(self.now, FOREIGN_TTL));
-                }
-            }
+            Fault::Foreign => self.take_as_other_library(ctx),
             _ => {}
+        }
+    }
+
+    fn take_as_other_library(&mut self, ctx: &mut RunContext) {
+        let ttl = u64::try_from(FOREIGN_TTL.as_millis()).unwrap_or(0);
+        if self.server.change(|keyspace| keyspace.set_nx_px(L, FOREIGN, ttl)) {
+            ctx.observe(Seen::Foreign);
+            self.ledger.foreign = Some(valid_until(self.now, FOREIGN_TTL));
         }
     }
 

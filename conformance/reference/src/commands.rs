@@ -518,10 +518,10 @@ impl<'a> Call<'a> {
             b"+INF" => Ok(i64::MAX),
             number => integer(number),
         };
-        let scores = bound(2)?..=bound(3)?;
+        let range = bound(2)?..=bound(3)?;
         let zset = self.zset()?.map_or(&[][..], |zset| zset);
         let mut reply = Vec::new();
-        for (score, member) in zset.iter().filter(|(score, _)| scores.contains(score)).take(count) {
+        for (score, member) in zset.iter().filter(|(score, _)| range.contains(score)).take(count) {
             reply.push(Reply::Text(member.clone()));
             if scored {
                 reply.push(Reply::text(score.to_string().as_bytes()));

@@ -278,7 +278,7 @@ fn a_batch_restores_nothing_on_the_wrong_server_behind_a_proxy() {
     assert_eq!(stages[0].query::<u8>("EXISTS a1 b1") + stages[1].query::<u8>("EXISTS a0 b0"), 0);
 }
 
-fn finish(job: Lease) {
+fn finish(job: &Lease) {
     job.mark_done_with(None).unwrap();
     job.release().unwrap();
 }
@@ -288,9 +288,9 @@ fn an_idle_client_restores_the_latest_marker_of_each_job() {
     let stage = Stage::new();
     let client = connect(&stage.url());
     for tick in ["1", "2"] {
-        finish(take(client.lock("once").once(tick, None)));
+        finish(&take(client.lock("once").once(tick, None)));
     }
-    finish(take(periodic_job(&client)));
+    finish(&take(periodic_job(&client)));
     let markers = ["once@2:done", "job:every:done"];
     let read =
         || markers.map(|name| stage.query::<Option<String>>(&format!("GET {{{name}}}:fl:f")));
@@ -307,7 +307,7 @@ fn an_idle_client_restores_the_latest_marker_of_each_job() {
 fn a_marker_that_was_removed_on_purpose_stays_away() {
     let stage = Stage::new();
     let client = connect(&stage.url());
-    let finish_job = |name| finish(take(client.lock(name).once("1", None)));
+    let finish_job = |name| finish(&take(client.lock(name).once("1", None)));
     finish_job("flushed");
     // The lease is lost after the client has asked for its markers.
     let witness = take(client.lock("witness"));
@@ -357,7 +357,7 @@ mod ci {
         cluster.ignore_silence();
         let client = connect(&cluster.whole_url());
         let lease = take(client.lock("a"));
-        finish(take(client.lock("{a}job").once("1", None)));
+        finish(&take(client.lock("{a}job").once("1", None)));
         cluster.owner_of(cluster.slot_of("a")).restart();
         await_restored(&client, &lease);
         eventually("the marker is back", || {

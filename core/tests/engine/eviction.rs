@@ -359,7 +359,9 @@ mod ci {
         cluster.servers().iter().for_each(evict);
         assert!(!leases.iter().any(|lease| is_free(&rival, lease.name())));
         cluster.servers().iter().for_each(evict);
-        leases.iter().for_each(|lease| lease.release().unwrap());
+        for lease in &leases {
+            lease.release().unwrap();
+        }
     }
 
     #[test]

@@ -92,6 +92,14 @@ fn check_pause(ttl: Option<Duration>, pause: Option<Duration>) -> Option<Finding
     (ttl? > pause?).then(|| error_finding(what.to_owned(), "raise recovery_pause for all clients"))
 }
 
+fn check_store_exists(server: &str) -> Option<Finding> {
+    if let Some(path) = crate::store::missing_file(server) {
+        let remedy = "check the URL; the first client creates the file";
+        return Some(warning(format!("{path} does not exist yet"), remedy));
+    }
+    crate::store::describe_missing(server).map(|notice| warning(notice, ""))
+}
+
 impl Doctor {
     pub(crate) fn execute(self) -> Result<u8, Failure> {
         let begun = Instant::now();
@@ -107,15 +115,10 @@ impl Doctor {
         let is_zookeeper = client.server().starts_with("zookeeper");
         let user_ttl = self.ttl.unwrap_or(DEFAULT_TTL);
         let pause = client.recovery_pause();
-        let (mut ttl, mut has_store) = (pause.unwrap_or(DEFAULT_TTL).min(DEFAULT_TTL), true);
+        let mut ttl = pause.unwrap_or(DEFAULT_TTL).min(DEFAULT_TTL);
+        let mut has_store = crate::store::missing_file(&client.server()).is_none();
         findings.extend(check_pause(self.ttl, pause));
-        if let Some(path) = crate::store::missing_file(&client.server()) {
-            let remedy = "check the URL; the first client creates the file";
-            findings.push(warning(format!("{path} does not exist yet"), remedy));
-            has_store = false;
-        } else if let Some(notice) = crate::store::describe_missing(&client.server()) {
-            findings.push(warning(notice, ""));
-        }
+        findings.extend(check_store_exists(&client.server()));
         match client.server_info() {
             Ok(reports) => {
                 for (server, info) in &reports {

@@ -127,6 +127,11 @@ impl Redis {
             }
         };
         let disturbance = self.apply_pause(io, (fault.name, shard), listeners, disturbance);
+        self.record_disturbance(io, fault, disturbance);
+    }
+
+    /// Records a fault's disturbance, and whether fences may fall after this fault and earlier ones.
+    fn record_disturbance(&mut self, io: &mut Io, fault: &Fault, disturbance: Disturbance) {
         self.has_lost_data |= disturbance.loses_data || disturbance.evicts;
         self.has_lost_records |= fault.name == "clock-jumps";
         let breaks_fencing = self.has_lost_data && self.has_clock_stepped

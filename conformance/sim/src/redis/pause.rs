@@ -167,8 +167,8 @@ impl Redis {
     /// The loss of data that a server has to make a pause for, if it is ready to serve.
     fn loss_on(&mut self, node: NodeId) -> Option<&mut Loss> {
         let server = self.servers.get(node)?;
-        let serves = self.shards[server.shard].primary == node && server.state == State::Up;
-        self.pause.losses.get_mut(&server.shard).filter(|_| serves)
+        let is_ready = self.shards[server.shard].primary == node && server.state == State::Up;
+        self.pause.losses.get_mut(&server.shard).filter(|_| is_ready)
     }
 
     /// Gives the holders more time, if a client from before an empty restart is back in time.

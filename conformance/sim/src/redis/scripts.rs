@@ -100,6 +100,23 @@ impl Redis {
         (0..keys.len() / 4).map(read).collect()
     }
 
+    /// Records the hand-overs of a script for a fixed expiry, which knows nothing of a recovery pause.
+    fn note_fixed_hand_overs(
+        &mut self,
+        io: &mut Io,
+        name: &str,
+        keys: &[&[u8]],
+        arguments: &[&[u8]],
+    ) {
+        let own_count = arguments.iter().take_while(|it| !it.ends_with(LEDGER_END)).count();
+        if name.starts_with("expire") || name == "cancel" && own_count > 2 {
+            let count = if name == "expire_set" { (keys.len() / 4).max(1) } else { 1 };
+            for lock in &keys[..count] {
+                self.note_hand_over(io, &String::from_utf8_lossy(lock));
+            }
+        }
+    }
+
     /// Executes `EVAL` or `EVALSHA` on a server.
     pub(super) fn run_script(
         &mut self,
@@ -140,8 +157,7 @@ impl Redis {
         let holders: Vec<_> =
             locks.iter().map(|of| (of[0], self.servers[node].keyspace.get(of[0]))).collect();
         let set = (&*name == "acquire_set").then(|| self.read_set(keys, arguments, io));
-        let is_primary = self.servers[node].is_primary;
-        let copied = self.count_copied_keys(node);
+        let (is_primary, copied) = (self.servers[node].is_primary, self.count_copied_keys(node));
         let keyspace = self.keyspace(node, io.now);
         keyspace.set_read_only(!is_primary);
         let (reply, published) =
@@ -156,14 +172,8 @@ impl Redis {
             }
             sets::check(&members, arguments[members.len()].contains(&b' '), io);
         }
-        // The scripts for a fixed expiry know nothing of a recovery pause.
-        let own_count = arguments.iter().take_while(|it| !it.ends_with(LEDGER_END)).count();
-        let ends_fixed_expiry = name.starts_with("expire") || &*name == "cancel" && own_count > 2;
-        if ends_fixed_expiry && !published.is_empty() {
-            let count = if &*name == "expire_set" { (keys.len() / 4).max(1) } else { 1 };
-            for lock in &keys[..count] {
-                self.note_hand_over(io, &String::from_utf8_lossy(lock));
-            }
+        if !published.is_empty() {
+            self.note_fixed_hand_overs(io, &name, keys, arguments);
         }
         match &*name {
             "release_set" => io.tally.count("set: a part was released"),
