@@ -8,10 +8,12 @@ from typing import Any
 
 import pytest
 import redis
+import redis.asyncio
 
 import fencelock
 import fencelock.redis
-from conftest import HANG_LIMIT, Server
+import fencelock.redis.asyncio
+from conftest import HANG_LIMIT, Server, eventually
 from fencelock import InvalidArgumentError, UnsupportedError, aio
 
 PATIENT: dict[str, Any] = {"connect_timeout": HANG_LIMIT, "response_timeout": HANG_LIMIT}
@@ -76,6 +78,34 @@ def test_the_drop_in_locks_on_an_evicting_server(
 ) -> None:
     with fencelock.redis.Lock(evicting, "a", **options):
         assert evicting.exists("a")
+
+
+def test_a_renewed_drop_in_is_owned_after_eviction(
+    evicting: redis.Redis, own_server: Server
+) -> None:
+    evicting.config_set("maxmemory-policy", "volatile-lru")
+
+    def evict() -> None:
+        evicting.config_set("maxmemory", "1")
+        eventually(lambda: not evicting.exists("a"), "the lock's key is evicted")
+
+    with fencelock.redis.Lock(evicting, "a", renew=True) as lock:
+        for is_held in (lock.owned, lock.locked):
+            evict()
+            assert is_held()
+    assert not lock.locked()
+    evicting.config_set("maxmemory", "100mb")
+
+    async def main() -> None:
+        async with (
+            redis.asyncio.Redis(host="127.0.0.1", port=own_server.port) as raw,
+            fencelock.redis.asyncio.Lock(raw, "a", renew=True) as lock,
+        ):
+            for is_held in (lock.owned, lock.locked):
+                evict()
+                assert await is_held()
+
+    asyncio.run(main())
 
 
 @pytest.mark.ci

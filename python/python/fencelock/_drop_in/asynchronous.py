@@ -94,13 +94,13 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
 
     async def locked(self) -> bool:
         """Whether any client holds the lock at this moment. This queries the server."""
-        if not self._has_explicit_client:
+        if self._can_read_key():
             return await super().locked()
         return bool((await self._inspect()).holders)
 
     async def owned(self) -> bool:
         """Whether `local.token` holds the lock at this moment. This queries the server."""
-        if not self._has_explicit_client and not self._has_moved(self.local.token):
+        if self._can_read_key() and not self._has_moved(self.local.token):
             return await super().owned()
         if self.local.token is None:
             return False

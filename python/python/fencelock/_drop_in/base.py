@@ -538,6 +538,17 @@ class DropInBase(Generic[ClientT]):
         # With a timeout of 0, the script of redis-py before 8.2 would delete the key.
         return self._is_fake or bool(timeout and self._runs_script("reacquire", self.local.token))
 
+    def _can_read_key(self) -> bool:
+        """Whether the library's own read of the key tells who holds the lock.
+
+        A renewed lease outlasts the eviction of its key, which only fencelock's scripts rebuild.
+        """
+        if self._has_explicit_client:
+            return False
+        token = self.local.token
+        holding = None if token is None else self._find_holding(self._to_bytes(token))
+        return holding is None or not holding.is_renewed
+
     def _lease_fence(self) -> int | None:
         """Returns the fencing token of `local.token` if this process keeps its lease.
 

@@ -101,13 +101,13 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
 
     def locked(self) -> bool:
         """Whether any client holds the lock at this moment. This queries the server."""
-        if not self._has_explicit_client:
+        if self._can_read_key():
             return super().locked()
         return bool(self._inspect().holders)
 
     def owned(self) -> bool:
         """Whether `local.token` holds the lock at this moment. This queries the server."""
-        if not self._has_explicit_client and not self._has_moved(self.local.token):
+        if self._can_read_key() and not self._has_moved(self.local.token):
             return super().owned()
         if self.local.token is None:
             return False
