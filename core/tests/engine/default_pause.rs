@@ -146,6 +146,16 @@ fn a_flush_of_scripts_causes_no_pause_where_the_server_shows_its_id() {
 }
 
 #[test]
+fn a_running_client_writes_the_memo_again_after_a_flush() {
+    let stage = Stage::new();
+    let _client = connect(&stage.url());
+    let memo = || stage.query::<Option<String>>(&format!("GET {MEMO}"));
+    let before = memo().unwrap();
+    stage.query::<()>("FLUSHALL");
+    eventually("the memo is back", || memo().as_ref() == Some(&before));
+}
+
+#[test]
 fn a_server_that_remembers_no_script_has_no_first_pause() {
     let stage = new_server();
     let (url, pauses) = count_pauses(&stage, |words| {

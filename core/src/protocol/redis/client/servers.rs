@@ -689,7 +689,10 @@ impl Servers {
                 Event::Subscribed => self.handle_subscription(number, Ok(()), now),
                 Event::NotSubscribed(error) => self.handle_subscription(number, Err(error), now),
                 Event::SlotMoved => self.note_moved_slot(server),
-                Event::Flushed => self.events.push_back(ServerEvent::Flushed { server }),
+                Event::Flushed => {
+                    self.rewrite_memo(server, now);
+                    self.events.push_back(ServerEvent::Flushed { server });
+                }
             }
         }
         if link.is_some() {

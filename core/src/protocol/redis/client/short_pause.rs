@@ -37,6 +37,8 @@ pub(super) enum PauseStep {
     Settle,
     /// Sends the script on the open connection, at the end of a pause.
     Finish,
+    /// Calls the script by its hash on the open connection, only to write the memo again.
+    Rewrite,
 }
 
 /// What a client remembers about a server for the default pause.
@@ -76,12 +78,20 @@ impl Servers {
         self.send_pause_step(server, step, now);
     }
 
+    /// Writes the memo again after a flush. Without it, a new client would not notice that a former
+    /// primary has taken over again, and a restart with all data would count as an empty one.
+    pub(super) fn rewrite_memo(&mut self, server: ServerId, now: Moment) {
+        if self.config.url.recovery_pause == RecoveryPause::Short {
+            self.send_pause_step(server, PauseStep::Rewrite, now);
+        }
+    }
+
     fn send_pause_step(&mut self, server: ServerId, step: PauseStep, now: Moment) {
         if step == PauseStep::Begin {
             self.send_pause_step(server, PauseStep::Load, now);
         }
         let Some(command) = self.pause_command(server, step, now) else { return };
-        if step == PauseStep::Finish {
+        if matches!(step, PauseStep::Finish | PauseStep::Rewrite) {
             let times = Times { sent: now, deadline: now + self.config.connect_timeout };
             self.command(server, &command, times, Sent::Pause(step));
         } else {
@@ -92,7 +102,7 @@ impl Servers {
     fn pause_command(&self, server: ServerId, step: PauseStep, now: Moment) -> Option<Command> {
         let server = self.all.get(&server)?;
         let script = scripts::pause(matches!(step, PauseStep::Load | PauseStep::Begin));
-        let is_by_hash = matches!(step, PauseStep::Ask | PauseStep::Begin);
+        let is_by_hash = matches!(step, PauseStep::Ask | PauseStep::Begin | PauseStep::Rewrite);
         let mut command = Command::new(if is_by_hash { "EVALSHA" } else { "EVAL" });
         command.arg(if is_by_hash { &script.sha1 } else { &script.source });
         match &server.memo_tag {
@@ -108,6 +118,8 @@ impl Servers {
         command.arg(server.history.id.as_deref().unwrap_or(UNKNOWN_ID));
         if step == PauseStep::Finish {
             command.number(server.commands.pause_ends_ms.unwrap_or(0)).number(0).number(0);
+        } else if step == PauseStep::Rewrite {
+            command.number(0).number(0).number(0);
         } else {
             let count = self.restorable_count as u64;
             let wanted = if count > 0 { RESTORE_TIME_MS + count } else { 0 };
@@ -127,9 +139,8 @@ impl Servers {
         reply: &Result<Reply>,
         now: Moment,
     ) -> Result<()> {
-        let Some(entry) = self.all.get_mut(&server).filter(|_| step != PauseStep::Load) else {
-            return Ok(());
-        };
+        let needs_reply = !matches!(step, PauseStep::Load | PauseStep::Rewrite);
+        let Some(entry) = self.all.get_mut(&server).filter(|_| needs_reply) else { return Ok(()) };
         let reply = match reply {
             Ok(reply) => reply.list().unwrap_or_default(),
             Err(error) if is_memo_refused(error, server) && entry.memo_tag.take().is_some() => {
