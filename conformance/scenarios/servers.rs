@@ -87,7 +87,8 @@ fn a_slot_that_moves(stage: &Stage) {
 fn an_unreplicated_lease_is_lost_in_a_failover(stage: &Stage) {
     let group = TestGroup::start(1);
     group.ignore_silence();
-    let party = stage.party_at(0, &group.url());
+    // With a pause, the client would restore its lease.
+    let party = stage.party_at(0, &format!("{}?recovery_pause=0", group.url()));
     party.acquire("x").lease().release().unwrap();
     group.await_replicas();
     group.cut_replicas_off();

@@ -227,7 +227,8 @@ fn a_lease_missing_on_the_new_primary_is_lost_as_failed_over() {
     let cluster = TestCluster::start(3, 1);
     cluster.ignore_silence();
     let slot = cluster.slot_of("a");
-    let client = connect(&cluster.url());
+    // With a pause, the client would restore its lease.
+    let client = connect(&format!("{}?recovery_pause=0", cluster.url()));
     drop(take(&client, "a"));
     cluster.await_replicas();
     let primary = cluster.owner_of(slot);
