@@ -373,6 +373,9 @@ mod ci {
         let to = cluster.another_than(slot);
         cluster.begin_move(slot, to);
         lease.release().unwrap();
+        // The record must not depend on the client's later cancel, which may never arrive.
+        let mut old = cluster.owner_of(slot).connection();
+        assert!(redis::cmd("PTTL").arg("{a}:fl:f").query::<i64>(&mut old).unwrap() > 0);
         cluster.move_keys(slot, to);
         cluster.end_move(slot, to);
         take(client.lock("a")).release().unwrap();

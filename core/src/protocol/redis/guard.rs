@@ -38,9 +38,14 @@ impl CommandBuilder {
             let tag = tag.format(number_in_slot(slot_of(&lock)));
             call.command.joined_arg(&[&self.prefix, KEY_START, "{", tag, "}", KEY_END]);
         }
+        call.command.number(self.record_life_ms());
+        call
+    }
+
+    /// How long the fence record of a lease that has ended is kept.
+    pub(super) fn record_life_ms(&self) -> u64 {
         let has_watermark = self.watermark != WatermarkScope::None;
         let default = if has_watermark { BRIEF_RETENTION_MS } else { LONG_RETENTION_MS };
-        call.command.number(self.retention_ms.unwrap_or(default));
-        call
+        self.retention_ms.unwrap_or(default)
     }
 }

@@ -465,6 +465,10 @@ impl CommandBuilder {
     pub fn release_key(&self, claim: &Claim) -> Call {
         let mut call = self.call(scripts::release_key(), &claim.name, "");
         call.add_owner_token(claim);
+        if self.may_evict {
+            add_side_keys(&mut call.command, &self.key_of(&claim.name), "f");
+            call.command.number(self.record_life_ms());
+        }
         call.allow_late_arrival()
     }
 
