@@ -90,7 +90,8 @@ def test_a_renewed_drop_in_is_owned_after_eviction(
         eventually(lambda: not evicting.exists("a"), "the lock's key is evicted")
 
     with fencelock.redis.Lock(evicting, "a", renew=True) as lock:
-        for is_held in (lock.owned, lock.locked):
+        other = fencelock.redis.Lock(evicting, "a", renew=True)
+        for is_held in (lock.owned, lock.locked, other.locked):
             evict()
             assert is_held()
     assert not lock.locked()

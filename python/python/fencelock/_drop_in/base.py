@@ -543,11 +543,8 @@ class DropInBase(Generic[ClientT]):
 
         A renewed lease outlasts the eviction of its key, which only fencelock's scripts rebuild.
         """
-        if self._has_explicit_client:
-            return False
-        token = self.local.token
-        holding = None if token is None else self._find_holding(self._to_bytes(token))
-        return holding is None or not holding.is_renewed
+        is_renewed = self._renews and not self.timeout and not self._is_fake
+        return not self._has_explicit_client and not is_renewed
 
     def _lease_fence(self) -> int | None:
         """Returns the fencing token of `local.token` if this process keeps its lease.
