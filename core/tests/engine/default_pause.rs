@@ -254,21 +254,6 @@ fn a_restart_from_a_snapshot_pauses_only_briefly() {
 }
 
 #[test]
-fn ten_thousand_leases_are_restored_in_batches() {
-    if !has_own_engine() {
-        return;
-    }
-    let stage = Stage::new();
-    let client = connect(&stage.url());
-    let leases = several::numbered(&client, 10_000).acquire().unwrap();
-    stage.server.restart_empty();
-    // Each lock has a record, and the server also has the watermark and the memo.
-    eventually("all leases are restored", || stage.query::<u32>("DBSIZE") == 20_002);
-    assert!(leases.iter().all(Lease::is_held));
-    assert!(stage.script_calls() < 1000, "{} calls", stage.script_calls());
-}
-
-#[test]
 fn a_batch_restores_nothing_on_the_wrong_server_behind_a_proxy() {
     let stages = [Stage::new(), Stage::new()];
     let ports = stages.iter().map(|stage| stage.server.port()).collect();
@@ -334,6 +319,27 @@ fn a_marker_that_was_removed_on_purpose_stays_away() {
 
 mod ci {
     use super::*;
+
+    /// A debug build needs a second of processor time for this, within the longest pause of 10 s.
+    /// So no other suite runs beside it.
+    mod alone {
+        use super::*;
+
+        #[test]
+        fn ten_thousand_leases_are_restored_in_batches() {
+            if !has_own_engine() {
+                return;
+            }
+            let stage = Stage::new();
+            let client = connect(&stage.url());
+            let leases = several::numbered(&client, 10_000).acquire().unwrap();
+            stage.server.restart_empty();
+            // Each lock has a record, and the server also has the watermark and the memo.
+            eventually("all leases are restored", || stage.query::<u32>("DBSIZE") == 20_002);
+            assert!(leases.iter().all(Lease::is_held));
+            assert!(stage.script_calls() < 1000, "{} calls", stage.script_calls());
+        }
+    }
 
     #[test]
     fn a_lease_outlasts_a_fail_over_to_a_replica_that_lacks_it() {

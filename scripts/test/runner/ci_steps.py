@@ -163,7 +163,8 @@ _LINT = [
 # These tests cover what later versions of Redis do differently from Debian's.
 _VERSIONS = rust("core", "core/engine", "bundles:: replicas:: one_address:: resp2:: scripts::")
 BACKENDS = [
-    rust("core-rest", _CORE, f"{_NOT_QUICK} --skip kvrocks::", SERVERS),
+    rust("core-rest", _CORE, f"{_NOT_QUICK} --skip kvrocks:: --skip ci::alone::", SERVERS),
+    rust("core-alone", "core/engine", "ci::alone::", pool=Pool.ALONE),
     rust("core-units-rest", "core/unit", "on_zookeeper", "setup-zookeeper"),
     with_variables(_ENGINE, "FENCELOCK_CONFORMANCE_ONLY=tools", "scenarios-rest"),
     rust("kubernetes", "core/kubernetes", "--skip slow::", "setup-kubernetes"),
