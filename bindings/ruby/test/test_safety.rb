@@ -35,7 +35,7 @@ class TestSafety < Minitest::Test
   end
 
   def test_a_unique_job_works_on_an_evicting_server
-    job = Fencelock::JobLock.new(connect, name, "1", strategy: :until_and_while_executing)
+    job = Fencelock.const_get(:JobLock).new(connect, name, "1", strategy: :until_and_while_executing)
     assert job.enqueue(0)
     assert job.run("#{name}:run", fetched: false) { assert_predicate Fencelock.job_lease, :held? }
   end
