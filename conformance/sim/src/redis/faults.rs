@@ -322,7 +322,8 @@ impl Redis {
         Disturbance {
             lock: Some(lock.to_owned()),
             loses_data: true,
-            breaks_exclusion: !matches!(suffix, "f" | "q" | "w"),
+            // Where keys are evicted, the record may be all that is left of a lease.
+            breaks_exclusion: !matches!(suffix, "q" | "w") && (suffix != "f" || self.may_evict),
             ends_leases: true,
             ..Disturbance::outage(io.now, Duration::ZERO)
         }

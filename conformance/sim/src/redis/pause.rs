@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::faults::VICTIMS;
+use super::holders::evicted_holder;
 use super::resp::Reply;
 use super::scripts::pause_hash;
 use super::{Redis, State};
@@ -286,7 +287,11 @@ impl Redis {
             && self.servers.get(node).is_some_and(|it| it.is_primary && it.state == State::Up)
         {
             for lock in VICTIMS {
-                self.hand_over(io, node, lock);
+                // That client's guard would rebuild an evicted lock, and find it taken.
+                let data = self.keyspace(node, io.now);
+                if data.entry(lock).is_some() || evicted_holder(data, lock).is_none() {
+                    self.hand_over(io, node, lock);
+                }
             }
         }
     }
