@@ -49,7 +49,7 @@ func init() {
 	dropin.PollInterval = func(interval time.Duration) any {
 		return LockOption{named: engine.TimeOption("poll_interval", interval)}
 	}
-	dropin.FullFirstAttempt = func() any { return LockOption{named: engine.TimeOption("outage", 0)} }
+	dropin.OfDropIn = func() any { return LockOption{named: engine.FlagOption("drop_in", true)} }
 	dropin.Invalid = invalidArgument
 	dropin.IsOfFullServer = func(err error) bool {
 		var ours *Error

@@ -30,9 +30,9 @@ fn options() -> BTreeSet<String> {
     let (_, table) = file.split_once("\nlock_options! {").unwrap();
     let rows = table.split_once("\n}").unwrap().0.lines().filter(|line| line.contains(" => "));
     let names = rows.map(|row| row.split_once(':').unwrap().0.trim().to_owned());
-    // In other languages the first two are methods. The rest serve the drop-ins.
-    let excluded = ["adopt", "every", "expiry", "token", "outage", "poll_interval", "replaces"];
-    names.filter(|name| !excluded.contains(&name.as_str())).collect()
+    // In other languages the first three are methods. The rest serve the drop-ins.
+    let excluded = "adopt every campaign drop_in expiry token outage poll_interval replaces";
+    names.filter(|name| excluded.split(' ').all(|other| other != name)).collect()
 }
 
 #[test]
@@ -57,6 +57,10 @@ fn every_language_has_every_option_of_a_lock() {
             ("include/fencelock.hpp", format!("Options &{name}(")),
             ("docs/reference/options.md", format!("\n| `{name}` | ")),
         ] {
+            let sees_transactions = ["python", "uniffi", "jvm", "ruby", "docs"];
+            if name == "until_commit" && !sees_transactions.iter().any(|it| file.contains(it)) {
+                continue;
+            }
             assert!(source(file).contains(&wanted), "{file} lacks the option {name}: {wanted}");
         }
     }

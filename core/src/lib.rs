@@ -200,6 +200,7 @@ pub use internal::model;
 #[doc(hidden)]
 pub use {
     api::lease_set::{LeaseSet, LossWatch},
+    api::transaction::Transaction,
     decisions::done_markers::mark_of,
     decisions::listing::matches,
     decisions::periodic::{LastSuccess, periodic_marker_of},

@@ -60,6 +60,11 @@ impl Client {
         Ok(Self { inner })
     }
 
+    /// Whether the client has a lease that is not released.
+    fn has_leases(&self) -> bool {
+        self.inner.as_ref().has_leases()
+    }
+
     /// The server's URL, without password.
     #[getter]
     fn server(&self) -> String {

@@ -147,13 +147,6 @@ impl Lease {
         self.inner.fenced_name(has_mark).map_err(|error| to_exception(py, &error))
     }
 
-    /// Gives a held lease its full `max_hold` again, or these seconds if they are more.
-    #[pyo3(signature = (max_hold, /))]
-    fn restart_limits(&self, py: Python<'_>, max_hold: Option<f64>) -> PyResult<()> {
-        self.inner.restart_limits(max_hold.map(|time| from_seconds(py, time)).transpose()?);
-        Ok(())
-    }
-
     /// Has the server confirm the lease soon, as Redis has refused its fence.
     fn confirm(&self) {
         self.inner.confirm();

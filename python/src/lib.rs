@@ -15,10 +15,10 @@ mod lease;
 mod lease_set;
 mod leaving;
 mod lock;
-mod long_wait;
 mod measurements;
 mod options;
 mod port;
+mod transaction;
 
 fencelock_bridge::use_mimalloc!();
 
@@ -58,6 +58,8 @@ mod _native {
     use super::measurements::{instruments, keep_measurements, take_measurements};
     #[pymodule_export]
     use super::port::{Operation, Port};
+    #[pymodule_export]
+    use super::transaction::Transaction;
 
     #[pymodule_init]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {

@@ -8,17 +8,13 @@ use crate::calls::{check_running, run_checked_wait, run_wait};
 use crate::client::Client;
 use crate::error::to_exception;
 use crate::lease::Lease;
-use crate::long_wait::LongWait;
 use crate::options::{from_seconds, text};
 use crate::port::{Operation, Port, begin_operation};
 
 #[pyclass(frozen, module = "fencelock._native")]
 #[derive(Debug)]
 pub(crate) struct Lock {
-    inner: blocking::Lock,
-    /// Whether an acquire only takes this lock: it is no job, group, adoption or drop-in.
-    #[pyo3(get)]
-    is_plain: bool,
+    pub(crate) inner: blocking::Lock,
 }
 
 /// The options of a lock, converted once for all locks that have them.
@@ -50,7 +46,7 @@ impl Settings {
     fn lock(&self, py: Python<'_>, client: &Client, name: &Bound<'_, PyString>) -> PyResult<Lock> {
         let inner = client.inner.lock(text(name)?).settings(&self.0);
         inner.check().map_err(|error| to_exception(py, &error))?;
-        Ok(Lock { inner, is_plain: true })
+        Ok(Lock { inner })
     }
 }
 
@@ -68,6 +64,7 @@ impl Lock {
         poll_interval: Option<f64>,
     ) -> PyResult<Self> {
         let settings = LockSettings {
+            drop_in: true,
             expiry: expiry.map(|time| Expiry::from_millis(time * 1000.0)),
             token: token.map(Into::into),
             outage: outage.map(|time| from_seconds(py, time)).transpose()?,
@@ -77,7 +74,7 @@ impl Lock {
         };
         let inner = self.inner.clone().settings(&settings);
         inner.check().map_err(|error| to_exception(py, &error))?;
-        Ok(Self { inner, is_plain: false })
+        Ok(Self { inner })
     }
 
     /// Returns the lock whose acquire takes over the detached lease with this text.
@@ -86,7 +83,7 @@ impl Lock {
         let adopt = Some(text.as_bytes().into());
         let inner = self.inner.clone().settings(&LockSettings { adopt, ..LockSettings::default() });
         inner.check().map_err(|error| to_exception(py, &error))?;
-        Ok(Self { inner, is_plain: false })
+        Ok(Self { inner })
     }
 
     /// Joins this lock with others. An acquire returns the lease of this one, which has the others.
@@ -95,7 +92,7 @@ impl Lock {
         let inner =
             self.inner.clone().and(others.into_iter().map(|other| other.get().inner.clone()));
         inner.check().map_err(|error| to_exception(py, &error))?;
-        Ok(Self { inner, is_plain: false })
+        Ok(Self { inner })
     }
 
     /// Makes the lock of a job that runs once for each tick. The end of the job is remembered for
@@ -110,7 +107,7 @@ impl Lock {
         let keep = keep.map(|time| from_seconds(py, time)).transpose()?;
         let inner = self.inner.clone().once(&text(tick)?, keep);
         inner.check().map_err(|error| to_exception(py, &error))?;
-        Ok(Self { inner, is_plain: false })
+        Ok(Self { inner })
     }
 
     /// Makes the lock of a job that runs once in each `period` of seconds.
@@ -119,17 +116,13 @@ impl Lock {
         let every = Some(from_seconds(py, period)?);
         let inner = self.inner.clone().settings(&LockSettings { every, ..LockSettings::default() });
         inner.check().map_err(|error| to_exception(py, &error))?;
-        Ok(Self { inner, is_plain: false })
+        Ok(Self { inner })
     }
 
-    /// Returns an equal lock, whose acquire `awaited` can tell from those of other callers.
-    fn for_one_acquire(&self) -> Self {
-        Self { inner: self.inner.for_one_acquire(), is_plain: self.is_plain }
-    }
-
-    /// The position of the lock that the acquire waits for, among this one and the others.
-    fn awaited(&self) -> Option<usize> {
-        self.inner.awaited()
+    /// The timeout in seconds of a wait inside a transaction, if the program gives none.
+    #[getter]
+    fn timeout_in_transaction(&self) -> Option<f64> {
+        self.inner.timeout_in_transaction().map(|time| time.as_secs_f64())
     }
 
     #[getter]
@@ -139,32 +132,22 @@ impl Lock {
 
     /// Acquires the lock, and waits up to `timeout` seconds, or without limit. `checked` is the
     /// Python-level lock object, if this wait could prevent the program from exiting.
-    /// `long_wait` has a number of seconds, and a [`LongWait`] to call if the wait lasts so long.
-    #[pyo3(signature = (timeout, checked, long_wait=None, /))]
+    #[pyo3(signature = (timeout, checked, /))]
     fn acquire(
         &self,
         py: Python<'_>,
         timeout: Option<f64>,
         checked: Option<Py<PyAny>>,
-        long_wait: Option<(f64, Py<PyAny>)>,
     ) -> PyResult<Lease> {
         let timeout = timeout.map(|time| from_seconds(py, time)).transpose()?;
         let checked = move || checked.as_ref().map(|lock| lock.clone_ref(py));
-        let mut long_wait = match long_wait {
-            Some((delay, function)) => LongWait::after(from_seconds(py, delay)?, function),
-            None => LongWait::default(),
-        };
-        let outcome = run_checked_wait(py, checked(), |interrupt| {
-            long_wait.watch(interrupt, |interrupt| self.inner.acquire_with(timeout, interrupt))
-        });
-        let mut lease = long_wait.finish(outcome)?;
+        let mut lease = run_checked_wait(py, checked(), |interrupt| {
+            self.inner.acquire_with(timeout, interrupt)
+        })?;
         // Another thread may have held the GIL for so long since the grant that the lease has
         // ended.
         while !lease.accept() {
-            let outcome = run_checked_wait(py, checked(), |interrupt| {
-                long_wait.watch(interrupt, |interrupt| lease.resume_with(interrupt))
-            });
-            lease = long_wait.finish(outcome)?;
+            lease = run_checked_wait(py, checked(), |interrupt| lease.resume_with(interrupt))?;
         }
         Ok(lease.into())
     }

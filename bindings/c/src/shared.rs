@@ -17,6 +17,7 @@ use crate::credential_source::use_source;
 use crate::error::{ErrorState, Failure};
 use crate::events::Events;
 use crate::handle::{self, Kind};
+use crate::lease::Lease;
 use crate::options::Settings;
 
 fn number<T: Kind>(value: T) -> Result<i64, Failure> {
@@ -35,6 +36,17 @@ pub fn client(inner: fencelock::Client) -> Result<i64, Failure> {
 /// Returns the client behind a handle.
 pub fn client_of(handle: i64) -> Result<fencelock::Client, Failure> {
     Ok(fencelock::Client::clone(handle::find::<Arc<Client>>(pointer(handle))?.inner.as_ref()))
+}
+
+/// Returns the lock that an acquire with these handles would take.
+pub fn lock_of(client: i64, name: &str, options: i64) -> Result<blocking::Lock, Failure> {
+    let lock = handle::find::<Arc<Client>>(pointer(client))?.inner.lock(name);
+    Ok(Settings::of(pointer(options))?.apply_to(lock))
+}
+
+/// Returns the lease behind a handle, without those that it carries.
+pub fn lease_of(handle: i64) -> Result<Arc<blocking::Lease>, Failure> {
+    Ok(Lease::find(pointer(handle))?.inner.clone())
 }
 
 /// A client that is being closed. When this is dropped, threads that wait for its events are woken.

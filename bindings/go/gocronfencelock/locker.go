@@ -103,7 +103,7 @@ func (r jobLock) Unlock(ctx context.Context) error {
 func tryLock(
 	ctx context.Context, client *fencelock.Client, name string, options ...fencelock.LockOption,
 ) (*fencelock.Lease, error) {
-	options = append([]fencelock.LockOption{dropin.FullFirstAttempt().(fencelock.LockOption)}, options...)
+	options = append([]fencelock.LockOption{dropin.OfDropIn().(fencelock.LockOption)}, options...)
 	lease, acquired, err := client.TryLock(ctx, name, options...)
 	if err == nil && !acquired {
 		return nil, ErrElsewhere

@@ -13,6 +13,7 @@ pub mod error;
 pub mod inspection;
 pub mod measurements;
 pub mod options;
+pub mod transaction;
 pub mod waking;
 
 uniffi::setup_scaffolding!("fencelock_calls");

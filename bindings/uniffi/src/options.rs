@@ -100,6 +100,15 @@ pub struct LockOptions {
     /// Whether a wait without a timeout continues through an outage of any length.
     #[uniffi(default = false)]
     pub outlast_outage: bool,
+    /// Whether a lease that is released inside a transaction stays held until that ends.
+    #[uniffi(default = true)]
+    pub until_commit: bool,
+    /// Whether the lock is an election's, whose waits have no default timeout.
+    #[uniffi(default = false)]
+    pub campaign: bool,
+    /// Whether the lock replaces another library's: it accepts an unsafe server, and is never kept.
+    #[uniffi(default = false)]
+    pub drop_in: bool,
 }
 
 /// Converts ms to a duration. A negative time becomes zero, which the core treats as too short.
@@ -187,5 +196,8 @@ pub fn keep_options(options: LockOptions) -> Result<i64, CallFailed> {
         settings.lock.linger = options.linger.map(millis);
         settings.lock.confirm_release = Some(options.confirm_release);
         settings.lock.outlast_outage = Some(options.outlast_outage);
+        settings.lock.until_commit = Some(options.until_commit);
+        settings.lock.campaign = options.campaign;
+        settings.lock.drop_in = options.drop_in;
     })?)
 }

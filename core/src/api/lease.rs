@@ -10,10 +10,10 @@ use tokio::sync::oneshot;
 
 use super::group::Group;
 use super::leases::Leases;
-use crate::base::error::{Error, LossReason, Result};
+use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::sync::Mutex;
 use crate::client::{Client, Command};
-use crate::native::{Call, Caller, LeaseHandle};
+use crate::native::{Call, Caller, LeaseHandle, kept};
 use crate::process::event_loop::EventLoop;
 use crate::process::fork;
 use crate::process::interrupt::Interrupt;
@@ -320,7 +320,7 @@ impl Lease {
     /// false.
     pub(crate) fn leave_at_once(&self, event_loop: Option<&EventLoop>) -> bool {
         let info = &self.handle.info;
-        if info.confirms && !info.is_sublease || !self.handle.is_active() {
+        if info.options.confirm_release && !info.is_sublease || !self.handle.is_active() {
             return self.is_detached.load(Ordering::Acquire);
         }
         fork::detect_closed_descriptors();
@@ -391,6 +391,11 @@ impl Lease {
 
     /// Starts to detach the lease. The text is valid once the call has succeeded.
     pub(crate) fn begin_detach(&self, keep: Option<Duration>) -> Result<(Call, String)> {
+        if kept::is_kept(&self.handle) {
+            let what = "a transaction keeps this lease until it ends, so it can't be detached";
+            let advice = "detach the lease after the commit";
+            return Err(Error::new(ErrorKind::Unsupported, what, advice).at(self.name()));
+        }
         let mut text = String::new();
         let call = self.handle.start(Caller::Background, |lease| Command::Detach {
             lease,
@@ -400,13 +405,6 @@ impl Lease {
         self.is_detached.store(true, Ordering::Release);
         self.handle.set_over();
         Ok((call, text))
-    }
-
-    /// Gives a held lease its full `max_hold` again, or the given one if that is longer.
-    pub(crate) fn restart_limits(&self, max_hold: Option<Duration>) {
-        drop(self.handle.update(Caller::Background, |client, id, _, now| {
-            client.restart_limits(id, max_hold, now);
-        }));
     }
 
     /// Has the server confirm the lease soon, because a resource has refused its fence.

@@ -39,3 +39,5 @@ pub(crate) mod redis_clients;
 pub(crate) mod several;
 #[cfg(not(target_family = "wasm"))]
 mod span;
+#[cfg(not(target_family = "wasm"))]
+pub(crate) mod transaction;

@@ -240,6 +240,14 @@ lock_options! {
     group: Option<String> => Option<Arc<str>> = None;
     /// Whether an acquire without a timeout keeps waiting through an outage of any length.
     outlast_outage: Option<bool> => bool = false;
+    /// Whether a lease that is released inside a database transaction stays held until that ends. It has
+    /// an effect only in the languages that report their transactions.
+    until_commit: Option<bool> => bool = true;
+    /// Whether the lock is an election's. Its waits have no default timeout, even in a transaction.
+    campaign: bool => bool = false;
+    /// Whether the lock replaces another library's, and so keeps that library's behaviour: it accepts an
+    /// unsafe server, and no transaction keeps it. `expiry` implies this.
+    drop_in: bool => bool = false;
     /// A fixed expiry; 50 ms at least. It turns `renew` off, and makes `ttl` the closest valid TTL.
     /// Abandon the lease after the acquire: from then on the server owns the expiry, and the owner
     /// token changes it.
@@ -280,6 +288,22 @@ impl LockOptions {
     /// Whether the lock is that of a job with a done marker: `once` or `every`.
     pub(crate) fn is_job(&self) -> bool {
         self.once.is_some() || self.every.is_some()
+    }
+
+    pub(crate) fn is_drop_in(&self) -> bool {
+        self.drop_in || self.expiry.is_some()
+    }
+
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn is_kept_by_transactions(&self) -> bool {
+        self.until_commit && !self.is_drop_in()
+    }
+
+    /// Whether a wait without a timeout gets one inside a transaction, or if a transaction of this
+    /// process keeps the lock.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn has_default_timeout(&self) -> bool {
+        self.is_kept_by_transactions() && !self.campaign && !self.is_job()
     }
 
     /// Whether a lease with these options can pass to another process. A lock also `lingers` if

@@ -292,16 +292,6 @@ impl<C> LingerTable<C> {
         }
     }
 
-    /// Moves the end of this holder's `max_hold` to a later moment.
-    #[cfg(not(target_family = "wasm"))]
-    pub(crate) fn postpone_end(&mut self, id: u64, ends_at: Moment) {
-        if let LingerStage::Held(OuterLease { holder: Some(holder), .. }) = &mut self.stage
-            && holder.id == id
-        {
-            holder.ends_at = ends_at;
-        }
-    }
-
     /// Removes a waiting caller.
     pub(crate) fn give_up(&mut self, id: u64, effects: &mut Vec<LingerEffect<C>>) {
         self.remove(id);

@@ -17,6 +17,8 @@ pub(crate) mod priority;
 pub(crate) mod release;
 pub(crate) mod replica_tries;
 pub(crate) mod timeouts;
+#[cfg(not(target_family = "wasm"))]
+pub(crate) mod transactions;
 pub(crate) mod urgency;
 mod wait_index;
 pub(crate) mod wait_table;

@@ -165,6 +165,17 @@ fn begin_resume(lease: &Lease, done: impl FnOnce(Acquired) + Send + 'static) -> 
     Ok(lease.0.handle.resume()?.on_end(done).into())
 }
 
+impl<L: AsRef<Lease> + Send + Sync + 'static> crate::Transaction<L> {
+    /// As [`check`](Self::check).
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::begin_connect`].
+    pub fn begin_check(&self, done: impl FnOnce(Result<()>) + Send + 'static) -> Result<Operation> {
+        begin(self.check(), done)
+    }
+}
+
 impl Client {
     /// As [`crate::Client::connect_with`], for a client made by [`lazy`](Self::lazy).
     ///

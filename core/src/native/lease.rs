@@ -60,6 +60,9 @@ impl Drop for Watch {
     }
 }
 
+/// Tells a lease from all others of its process: its session, and its id there.
+pub(crate) type LeaseIdentity = (usize, LeaseId);
+
 /// A lease of a session. Dropping the handle releases the lease without waiting.
 #[derive(Debug)]
 pub(crate) struct LeaseHandle {
@@ -77,11 +80,6 @@ impl Session {
             let lease = client.take_lingering(lock, now)?;
             LeaseHandle::new(self, client, lease).ok()
         })
-    }
-
-    /// The index of the lock that the acquire of this very `lock` waits for.
-    pub(crate) fn awaited(&self, lock: &Arc<Lock>) -> Option<usize> {
-        self.state().client.awaited(lock)
     }
 }
 
@@ -104,6 +102,10 @@ impl LeaseHandle {
     /// A number that the leases of one session share. It is 0 for the parent's leases in a forked child.
     pub(crate) fn session_key(&self) -> usize {
         self.session.get().map_or(0, |session| Arc::as_ptr(session).addr())
+    }
+
+    pub(crate) fn identity(&self) -> LeaseIdentity {
+        (self.session_key(), self.id)
     }
 
     /// As [`Session::serves_threads`].

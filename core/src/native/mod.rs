@@ -12,6 +12,7 @@ mod deferred;
 mod event_loop;
 #[cfg(test)]
 mod fake;
+pub(crate) mod kept;
 mod lanes;
 mod lease;
 mod lease_set;

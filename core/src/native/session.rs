@@ -388,6 +388,10 @@ impl ProcessClient for Session {
         self.flush();
     }
 
+    fn fail_waits_for_kept_locks(self: Arc<Self>) {
+        self.fail_overdue_waits();
+    }
+
     fn confirm_leases_after_suspend(self: Arc<Self>) {
         self.handle_signal(Signal::Suspect(Scope::All));
     }

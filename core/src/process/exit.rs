@@ -26,6 +26,9 @@ pub(crate) trait ProcessClient: Send + Sync {
     /// Sends a release for every lease, and does not wait for the responses.
     fn release_all_without_waiting(self: Arc<Self>);
 
+    /// Fails the waits for a lock that a transaction of this process has kept for too long.
+    fn fail_waits_for_kept_locks(self: Arc<Self>);
+
     /// Makes the client confirm its leases and check on its waiters, as after a lost connection.
     /// Called on the engine's thread.
     #[cfg_attr(
@@ -96,7 +99,6 @@ fn upgrade_all(registry: &ProcessLocal<Mutex<Clients>>) -> Vec<Arc<dyn ProcessCl
 }
 
 /// Calls a function for each client of this process.
-#[cfg(target_os = "linux")]
 pub(crate) fn for_each_client(call: impl Fn(Arc<dyn ProcessClient>)) {
     if let Some(registry) = REGISTRY.load_full() {
         upgrade_all(&registry).into_iter().for_each(call);

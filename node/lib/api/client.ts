@@ -220,7 +220,7 @@ export class Client implements AsyncDisposable {
         const { ttl, label, slots, confirmRelease, expiry, token, outage = 0, pollInterval } = options;
         const common = { ttl, label, slots, confirmRelease, renew: expiry === undefined };
         const named = namedOptions(common);
-        named.push(["outage", outage]);
+        named.push(["drop_in", 1], ["outage", outage]);
         if (expiry !== undefined) {
             named.push(["expiry", expiry]);
         }

@@ -31,9 +31,8 @@ var (
 	// PollInterval returns the fencelock.LockOption for the least time between a waiter's polls for a release that sends no
 	// message.
 	PollInterval func(interval time.Duration) any
-	// FullFirstAttempt returns the fencelock.LockOption for a drop-in's lock without a fixed expiry. No timeout cuts its first
-	// attempt short, and a server that can't keep a lock causes only a warning.
-	FullFirstAttempt func() any
+	// OfDropIn returns the fencelock.LockOption for a drop-in's lock without a fixed expiry, which accepts an unsafe server.
+	OfDropIn func() any
 	// Invalid makes a *fencelock.Error of the kind ErrInvalidArgument.
 	Invalid func(message string) error
 	// IsOfFullServer reports whether Redis has refused a call because it is at its maxmemory.

@@ -361,6 +361,9 @@ private_constant :UniffiHandleMap
 
     RustBuffer.check_lower_Optionalstring(v.group)
 
+
+
+
   end
 
   def self.alloc_from_TypeLockOptions(v)
@@ -394,6 +397,26 @@ private_constant :UniffiHandleMap
   def consume_into_TypeSeriesDetails
     consumeWithStream do |stream|
       return stream.read_TypeSeriesDetails
+    end
+  end
+
+  # The Record type TransactionAcquire.
+
+  def self.check_lower_TypeTransactionAcquire(v)
+    RustBuffer.check_lower_Optionali64(v.lease)
+    RustBuffer.check_lower_Optionali64(v.default_timeout)
+  end
+
+  def self.alloc_from_TypeTransactionAcquire(v)
+    RustBuffer.allocWithBuilder do |builder|
+      builder.write_TypeTransactionAcquire(v)
+      return builder.finalize
+    end
+  end
+
+  def consume_into_TypeTransactionAcquire
+    consumeWithStream do |stream|
+      return stream.read_TypeTransactionAcquire
     end
   end
 
@@ -494,6 +517,27 @@ private_constant :UniffiHandleMap
   def consume_into_OptionalTypeHolderDetails
     consumeWithStream do |stream|
       return stream.read_OptionalTypeHolderDetails
+    end
+  end
+
+  # The Sequence<T> type for i64.
+
+  def self.check_lower_Sequencei64(v)
+    v.each do |item|
+
+    end
+  end
+
+  def self.alloc_from_Sequencei64(v)
+    RustBuffer.allocWithBuilder do |builder|
+      builder.write_Sequencei64(v)
+      return builder.finalize()
+    end
+  end
+
+  def consume_into_Sequencei64
+    consumeWithStream do |stream|
+      return stream.read_Sequencei64
     end
   end
 
@@ -787,7 +831,10 @@ class RustBufferStream
       label: read_string,
       confirm_release: read_bool,
       group: read_Optionalstring,
-      outlast_outage: read_bool
+      outlast_outage: read_bool,
+      until_commit: read_bool,
+      campaign: read_bool,
+      drop_in: read_bool
     )
   end
 
@@ -798,6 +845,15 @@ class RustBufferStream
       name: read_string,
       attributes: read_MapStringString,
       values: read_Sequencef64
+    )
+  end
+
+  # The Record type TransactionAcquire.
+
+  def read_TypeTransactionAcquire
+    TransactionAcquire.new(
+      lease: read_Optionali64,
+      default_timeout: read_Optionali64
     )
   end
 
@@ -878,6 +934,22 @@ class RustBufferStream
     else
       raise InternalError, 'Unexpected flag byte for OptionalTypeHolderDetails'
     end
+  end
+
+  # The Sequence<T> type for i64.
+
+  def read_Sequencei64
+    count = unpack_from 4, 'l>'
+
+    raise InternalError, 'Unexpected negative sequence length' if count.negative?
+
+    items = []
+
+    count.times do
+      items.append read_i64
+    end
+
+    items
   end
 
   # The Sequence<T> type for f64.
@@ -1124,6 +1196,9 @@ class RustBufferBuilder
     self.write_bool(v.confirm_release)
     self.write_Optionalstring(v.group)
     self.write_bool(v.outlast_outage)
+    self.write_bool(v.until_commit)
+    self.write_bool(v.campaign)
+    self.write_bool(v.drop_in)
   end
 
   # The Record type SeriesDetails.
@@ -1132,6 +1207,13 @@ class RustBufferBuilder
     self.write_string(v.name)
     self.write_MapStringString(v.attributes)
     self.write_Sequencef64(v.values)
+  end
+
+  # The Record type TransactionAcquire.
+
+  def write_TypeTransactionAcquire(v)
+    self.write_Optionali64(v.lease)
+    self.write_Optionali64(v.default_timeout)
   end
 
   # The Error type CallFailed - write for callback error returns.
@@ -1186,6 +1268,16 @@ class RustBufferBuilder
     else
       pack_into(1, 'c', 1)
       self.write_TypeHolderDetails(v)
+    end
+  end
+
+  # The Sequence<T> type for i64.
+
+  def write_Sequencei64(items)
+    pack_into(4, 'l>', items.size)
+
+    items.each do |item|
+      self.write_i64(item)
     end
   end
 
@@ -1616,6 +1708,34 @@ module UniFFILib
     [RustBuffer.by_value, RustCallStatus.by_ref],
     :int64
 
+  attach_function :uniffi_fencelock_uniffi_fn_func_acquire_in_transaction,
+    [RustBuffer.by_value, :int64, RustBuffer.by_value, :int64, RustCallStatus.by_ref],
+    RustBuffer.by_value
+
+  attach_function :uniffi_fencelock_uniffi_fn_func_begin_transaction,
+    [RustCallStatus.by_ref],
+    :int64
+
+  attach_function :uniffi_fencelock_uniffi_fn_func_check_transaction,
+    [:int64, ],
+    :uint64
+
+  attach_function :uniffi_fencelock_uniffi_fn_func_end_transaction,
+    [:int64, RustCallStatus.by_ref],
+    RustBuffer.by_value
+
+  attach_function :uniffi_fencelock_uniffi_fn_func_has_leases,
+    [:int64, RustCallStatus.by_ref],
+    :int8
+
+  attach_function :uniffi_fencelock_uniffi_fn_func_keep_lease,
+    [RustBuffer.by_value, :int64, RustCallStatus.by_ref],
+    :int8
+
+  attach_function :uniffi_fencelock_uniffi_fn_func_transaction_timeout_note,
+    [RustBuffer.by_value, RustCallStatus.by_ref],
+    RustBuffer.by_value
+
   attach_function :ffi_fencelock_uniffi_rustbuffer_alloc,
     [:uint64, RustCallStatus.by_ref],
     RustBuffer.by_value
@@ -1889,6 +2009,34 @@ module UniFFILib
     :uint16
 
   attach_function :uniffi_fencelock_uniffi_checksum_func_keep_options,
+    [],
+    :uint16
+
+  attach_function :uniffi_fencelock_uniffi_checksum_func_acquire_in_transaction,
+    [],
+    :uint16
+
+  attach_function :uniffi_fencelock_uniffi_checksum_func_begin_transaction,
+    [],
+    :uint16
+
+  attach_function :uniffi_fencelock_uniffi_checksum_func_check_transaction,
+    [],
+    :uint16
+
+  attach_function :uniffi_fencelock_uniffi_checksum_func_end_transaction,
+    [],
+    :uint16
+
+  attach_function :uniffi_fencelock_uniffi_checksum_func_has_leases,
+    [],
+    :uint16
+
+  attach_function :uniffi_fencelock_uniffi_checksum_func_keep_lease,
+    [],
+    :uint16
+
+  attach_function :uniffi_fencelock_uniffi_checksum_func_transaction_timeout_note,
     [],
     :uint16
 
@@ -2256,9 +2404,9 @@ end
 
   # Record type LockOptions
 class LockOptions
-  attr_reader :ttl, :renew, :max_hold, :min_replicas, :shared, :slots, :linger, :label, :confirm_release, :group, :outlast_outage
+  attr_reader :ttl, :renew, :max_hold, :min_replicas, :shared, :slots, :linger, :label, :confirm_release, :group, :outlast_outage, :until_commit, :campaign, :drop_in
 
-  def initialize(ttl: nil, renew: true, max_hold: nil, min_replicas: nil, shared: false, slots: nil, linger: nil, label: "", confirm_release: true, group: nil, outlast_outage: false)
+  def initialize(ttl: nil, renew: true, max_hold: nil, min_replicas: nil, shared: false, slots: nil, linger: nil, label: "", confirm_release: true, group: nil, outlast_outage: false, until_commit: true, campaign: false, drop_in: false)
     @ttl = ttl
     @renew = renew
     @max_hold = max_hold
@@ -2270,6 +2418,9 @@ class LockOptions
     @confirm_release = confirm_release
     @group = group
     @outlast_outage = outlast_outage
+    @until_commit = until_commit
+    @campaign = campaign
+    @drop_in = drop_in
   end
 
   def ==(other)
@@ -2304,6 +2455,37 @@ class LockOptions
       return false
     end
     if @outlast_outage != other.outlast_outage
+      return false
+    end
+    if @until_commit != other.until_commit
+      return false
+    end
+    if @campaign != other.campaign
+      return false
+    end
+    if @drop_in != other.drop_in
+      return false
+    end
+
+    true
+  end
+
+end
+
+  # Record type TransactionAcquire
+class TransactionAcquire
+  attr_reader :lease, :default_timeout
+
+  def initialize(lease:, default_timeout:)
+    @lease = lease
+    @default_timeout = default_timeout
+  end
+
+  def ==(other)
+    if @lease != other.lease
+      return false
+    end
+    if @default_timeout != other.default_timeout
       return false
     end
 
@@ -2552,6 +2734,104 @@ def self.keep_options(options)
 
   result = ::FencelockCalls.rust_call_with_error(CallFailed,:uniffi_fencelock_uniffi_fn_func_keep_options,RustBuffer.alloc_from_TypeLockOptions(options))
   return result.to_i
+end
+
+
+
+
+
+def self.acquire_in_transaction(transactions, client, name, options)
+    transactions = transactions.map { |v| ::FencelockCalls::uniffi_in_range(v, "i64", -2**63, 2**63) }
+    RustBuffer.check_lower_Sequencei64(transactions)
+
+    client = ::FencelockCalls::uniffi_in_range(client, "i64", -2**63, 2**63)
+
+
+    name = ::FencelockCalls::uniffi_utf8(name)
+
+
+    options = ::FencelockCalls::uniffi_in_range(options, "i64", -2**63, 2**63)
+
+
+  result = ::FencelockCalls.rust_call_with_error(CallFailed,:uniffi_fencelock_uniffi_fn_func_acquire_in_transaction,RustBuffer.alloc_from_Sequencei64(transactions),client,RustBuffer.alloc_from_string(name),options)
+  return result.consume_into_TypeTransactionAcquire
+end
+
+
+
+
+
+def self.begin_transaction()
+  result = ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_begin_transaction,)
+  return result.to_i
+end
+
+
+
+
+
+def self.check_transaction(transaction)
+    transaction = ::FencelockCalls::uniffi_in_range(transaction, "i64", -2**63, 2**63)
+
+
+  ::FencelockCalls.uniffi_rust_call_async(
+      UniFFILib.uniffi_fencelock_uniffi_fn_func_check_transaction(transaction),
+      :ffi_fencelock_uniffi_rust_future_poll_void,
+      :ffi_fencelock_uniffi_rust_future_cancel_void,
+      :ffi_fencelock_uniffi_rust_future_complete_void,
+      :ffi_fencelock_uniffi_rust_future_free_void,
+      Proc.new { |v| nil },
+    CallFailed
+    )
+end
+
+
+
+def self.end_transaction(transaction)
+    transaction = ::FencelockCalls::uniffi_in_range(transaction, "i64", -2**63, 2**63)
+
+
+  result = ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_end_transaction,transaction)
+  return result.consume_into_Sequencei64
+end
+
+
+
+
+
+def self.has_leases(client)
+    client = ::FencelockCalls::uniffi_in_range(client, "i64", -2**63, 2**63)
+
+
+  result = ::FencelockCalls.rust_call_with_error(CallFailed,:uniffi_fencelock_uniffi_fn_func_has_leases,client)
+  return 1 == result
+end
+
+
+
+
+
+def self.keep_lease(transactions, lease)
+    transactions = transactions.map { |v| ::FencelockCalls::uniffi_in_range(v, "i64", -2**63, 2**63) }
+    RustBuffer.check_lower_Sequencei64(transactions)
+
+    lease = ::FencelockCalls::uniffi_in_range(lease, "i64", -2**63, 2**63)
+
+
+  result = ::FencelockCalls.rust_call_with_error(CallFailed,:uniffi_fencelock_uniffi_fn_func_keep_lease,RustBuffer.alloc_from_Sequencei64(transactions),lease)
+  return 1 == result
+end
+
+
+
+
+
+def self.transaction_timeout_note(transactions)
+    transactions = transactions.map { |v| ::FencelockCalls::uniffi_in_range(v, "i64", -2**63, 2**63) }
+    RustBuffer.check_lower_Sequencei64(transactions)
+
+  result = ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_transaction_timeout_note,RustBuffer.alloc_from_Sequencei64(transactions))
+  return result.consume_into_string
 end
 
 

@@ -257,13 +257,6 @@ impl Lease {
         self.0.handle.fenced_name(has_mark)
     }
 
-    /// Gives a held lease its full `max_hold` again, or the given one if that is longer; `None` is
-    /// no limit. The lease keeps its tokens, and no request is sent.
-    #[doc(hidden)]
-    pub fn restart_limits(&self, max_hold: Option<Duration>) {
-        self.0.restart_limits(max_hold);
-    }
-
     /// Has the server confirm the lease soon. Call it when a fenced call returns the status 0.
     #[doc(hidden)]
     pub fn confirm(&self) {

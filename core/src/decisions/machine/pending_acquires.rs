@@ -163,16 +163,6 @@ impl PendingAcquire {
 
 /// The host's calls that start, observe or cancel an acquire.
 impl Machine {
-    /// The index of the lock that a call waits for. The call is found by the address of its `lock`.
-    #[cfg(not(target_family = "wasm"))]
-    pub(crate) fn awaited(&self, lock: &Arc<Lock>) -> Option<usize> {
-        let (_, acquire) = self.pending_acquires.iter().find(|(caller, acquire)| {
-            matches!(caller, Caller::Call(_)) && Arc::ptr_eq(&acquire.lock, lock)
-        })?;
-        let is_granted = acquire.lease().is_some();
-        (!is_granted).then(|| lock.index_after(acquire.taken.len() + acquire.skipped))
-    }
-
     /// The locks of this caller's acquire, if there are several.
     pub(crate) fn set_of(&self, caller: Caller) -> Option<&Arc<Lock>> {
         self.pending_acquires

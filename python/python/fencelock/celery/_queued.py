@@ -34,8 +34,7 @@ class QueuedTask(LockedTask):
     def lock_for(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Lock:
         """Returns the lock for a call. Like the other library, it accepts an evicting server."""
         lock = super().lock_for(args, kwargs)
-        # The 0 is `outage`, by which the engine knows a drop-in's lock.
-        lock._native = lock._native.for_drop_in(None, None, 0, None)
+        lock._native = lock._native.for_drop_in(None, None, None, None)
         return lock
 
     def _takes_lock(self) -> bool:

@@ -79,33 +79,6 @@ fn max_hold_frees_the_lock_when_a_late_renewal_precedes_the_timer() {
 }
 
 #[test]
-fn a_restart_gives_a_held_lease_its_full_time() {
-    let (start, second) = (Moment::from_nanos(1), Duration::from_secs(1));
-    let limited = LockOptions { max_hold: Some(4 * second), ..LockOptions::default() };
-    let unrenewed = LockOptions { renew: false, ..LockOptions::default() };
-    for (options, session, given, end, reason) in [
-        (limited.clone(), None, 1, 7, LossReason::MaxHold),
-        (limited, None, 6, 9, LossReason::MaxHold),
-        (unrenewed, Some(600 * second), 1, 63, LossReason::Expired),
-    ] {
-        let config = MachineConfig::plain(second, ExpirySupport::Stored);
-        let mut machine = Machine::new(config, Tokens::draw(), start);
-        let lock = Arc::new(Lock::single("a".into(), options));
-        let claim = Arc::new(Claim::new("a".into(), Token::generate().unwrap(), 60_000, "".into()));
-        let grant = Granted { lasts: session, ..Granted::alone(1) };
-        let lease = machine.create_lease(&lock, claim, grant, start + 600 * second, false);
-        machine.restart_limits(lease, Some(given * second), start + 3 * second);
-
-        let end = start + end * second;
-        machine.handle_timeout(end - second);
-        machine.run_due(false);
-        assert_eq!(machine.remaining(lease, end - second), second);
-        machine.restart_limits(lease, None, end);
-        assert_eq!(machine.check(lease, end).unwrap_err().loss(), Some(reason));
-    }
-}
-
-#[test]
 fn a_renewal_without_a_response_fails_in_time_for_a_retry() {
     let (.., deadline) = renewing(None);
     assert!(deadline <= START + TTL * 2 / 3, "{deadline:?}");

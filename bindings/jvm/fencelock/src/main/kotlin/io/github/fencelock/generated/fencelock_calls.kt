@@ -715,6 +715,20 @@ internal object IntegrityCheckingUniffiLib {
     ): Int
     external fun uniffi_fencelock_uniffi_checksum_func_keep_options(
     ): Int
+    external fun uniffi_fencelock_uniffi_checksum_func_acquire_in_transaction(
+    ): Int
+    external fun uniffi_fencelock_uniffi_checksum_func_begin_transaction(
+    ): Int
+    external fun uniffi_fencelock_uniffi_checksum_func_check_transaction(
+    ): Int
+    external fun uniffi_fencelock_uniffi_checksum_func_end_transaction(
+    ): Int
+    external fun uniffi_fencelock_uniffi_checksum_func_has_leases(
+    ): Int
+    external fun uniffi_fencelock_uniffi_checksum_func_keep_lease(
+    ): Int
+    external fun uniffi_fencelock_uniffi_checksum_func_transaction_timeout_note(
+    ): Int
     external fun ffi_fencelock_uniffi_uniffi_contract_version(
     ): Int
 
@@ -764,6 +778,20 @@ internal object UniffiLib {
     ): RustBuffer.ByValue
     external fun uniffi_fencelock_uniffi_fn_func_keep_options(`options`: RustBuffer.ByValue,uniffi_out_err: UniffiRustCallStatus,
     ): Long
+    external fun uniffi_fencelock_uniffi_fn_func_acquire_in_transaction(`transactions`: RustBuffer.ByValue,`client`: Long,`name`: RustBuffer.ByValue,`options`: Long,uniffi_out_err: UniffiRustCallStatus,
+    ): RustBuffer.ByValue
+    external fun uniffi_fencelock_uniffi_fn_func_begin_transaction(uniffi_out_err: UniffiRustCallStatus,
+    ): Long
+    external fun uniffi_fencelock_uniffi_fn_func_check_transaction(`transaction`: Long,
+    ): Long
+    external fun uniffi_fencelock_uniffi_fn_func_end_transaction(`transaction`: Long,uniffi_out_err: UniffiRustCallStatus,
+    ): RustBuffer.ByValue
+    external fun uniffi_fencelock_uniffi_fn_func_has_leases(`client`: Long,uniffi_out_err: UniffiRustCallStatus,
+    ): Byte
+    external fun uniffi_fencelock_uniffi_fn_func_keep_lease(`transactions`: RustBuffer.ByValue,`lease`: Long,uniffi_out_err: UniffiRustCallStatus,
+    ): Byte
+    external fun uniffi_fencelock_uniffi_fn_func_transaction_timeout_note(`transactions`: RustBuffer.ByValue,uniffi_out_err: UniffiRustCallStatus,
+    ): RustBuffer.ByValue
     external fun ffi_fencelock_uniffi_rustbuffer_alloc(`size`: Long,uniffi_out_err: UniffiRustCallStatus,
     ): RustBuffer.ByValue
     external fun ffi_fencelock_uniffi_rustbuffer_from_bytes(`bytes`: ForeignBytes.ByValue,uniffi_out_err: UniffiRustCallStatus,
@@ -932,6 +960,27 @@ private fun uniffiCheckApiChecksums(lib: IntegrityCheckingUniffiLib) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
     if ((lib.uniffi_fencelock_uniffi_checksum_func_keep_options() and 0xFFFF) != 3592) {
+        throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
+    }
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_acquire_in_transaction() and 0xFFFF) != 37489) {
+        throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
+    }
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_begin_transaction() and 0xFFFF) != 39455) {
+        throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
+    }
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_check_transaction() and 0xFFFF) != 1701) {
+        throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
+    }
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_end_transaction() and 0xFFFF) != 10756) {
+        throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
+    }
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_has_leases() and 0xFFFF) != 22597) {
+        throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
+    }
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_keep_lease() and 0xFFFF) != 32245) {
+        throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
+    }
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_transaction_timeout_note() and 0xFFFF) != 14951) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
 }
@@ -1751,6 +1800,21 @@ data class LockOptions (
      * Whether a wait without a timeout continues through an outage of any length.
      */
     val `outlastOutage`: kotlin.Boolean = false
+    ,
+    /**
+     * Whether a lease that is released inside a transaction stays held until that ends.
+     */
+    val `untilCommit`: kotlin.Boolean = true
+    ,
+    /**
+     * Whether the lock is an election's, whose waits have no default timeout.
+     */
+    val `campaign`: kotlin.Boolean = false
+    ,
+    /**
+     * Whether the lock replaces another library's: it accepts an unsafe server, and is never kept.
+     */
+    val `dropIn`: kotlin.Boolean = false
 
 ){
 
@@ -1778,6 +1842,9 @@ public object FfiConverterTypeLockOptions: FfiConverterRustBuffer<LockOptions> {
             FfiConverterBoolean.read(buf),
             FfiConverterOptionalString.read(buf),
             FfiConverterBoolean.read(buf),
+            FfiConverterBoolean.read(buf),
+            FfiConverterBoolean.read(buf),
+            FfiConverterBoolean.read(buf),
         )
     }
 
@@ -1792,7 +1859,10 @@ public object FfiConverterTypeLockOptions: FfiConverterRustBuffer<LockOptions> {
             FfiConverterString.allocationSize(value.`label`) +
             FfiConverterBoolean.allocationSize(value.`confirmRelease`) +
             FfiConverterOptionalString.allocationSize(value.`group`) +
-            FfiConverterBoolean.allocationSize(value.`outlastOutage`)
+            FfiConverterBoolean.allocationSize(value.`outlastOutage`) +
+            FfiConverterBoolean.allocationSize(value.`untilCommit`) +
+            FfiConverterBoolean.allocationSize(value.`campaign`) +
+            FfiConverterBoolean.allocationSize(value.`dropIn`)
     )
 
     override fun write(value: LockOptions, buf: ByteBuffer) {
@@ -1807,6 +1877,9 @@ public object FfiConverterTypeLockOptions: FfiConverterRustBuffer<LockOptions> {
             FfiConverterBoolean.write(value.`confirmRelease`, buf)
             FfiConverterOptionalString.write(value.`group`, buf)
             FfiConverterBoolean.write(value.`outlastOutage`, buf)
+            FfiConverterBoolean.write(value.`untilCommit`, buf)
+            FfiConverterBoolean.write(value.`campaign`, buf)
+            FfiConverterBoolean.write(value.`dropIn`, buf)
     }
 }
 
@@ -1862,6 +1935,53 @@ public object FfiConverterTypeSeriesDetails: FfiConverterRustBuffer<SeriesDetail
             FfiConverterString.write(value.`name`, buf)
             FfiConverterMapStringString.write(value.`attributes`, buf)
             FfiConverterSequenceDouble.write(value.`values`, buf)
+    }
+}
+
+
+
+/**
+ * What an acquire inside a transaction has to do.
+ */
+data class TransactionAcquire (
+    /**
+     * The handle of a kept lease, which takes the place of the acquire.
+     */
+    val `lease`: kotlin.Long?
+    ,
+    /**
+     * The timeout in ms of a wait for which the program gives none.
+     */
+    val `defaultTimeout`: kotlin.Long?
+
+){
+
+
+
+
+
+    companion object
+}
+
+/**
+ * @suppress
+ */
+public object FfiConverterTypeTransactionAcquire: FfiConverterRustBuffer<TransactionAcquire> {
+    override fun read(buf: ByteBuffer): TransactionAcquire {
+        return TransactionAcquire(
+            FfiConverterOptionalLong.read(buf),
+            FfiConverterOptionalLong.read(buf),
+        )
+    }
+
+    override fun allocationSize(value: TransactionAcquire) = (
+            FfiConverterOptionalLong.allocationSize(value.`lease`) +
+            FfiConverterOptionalLong.allocationSize(value.`defaultTimeout`)
+    )
+
+    override fun write(value: TransactionAcquire, buf: ByteBuffer) {
+            FfiConverterOptionalLong.write(value.`lease`, buf)
+            FfiConverterOptionalLong.write(value.`defaultTimeout`, buf)
     }
 }
 
@@ -2060,6 +2180,34 @@ public object FfiConverterOptionalTypeHolderDetails: FfiConverterRustBuffer<Hold
         } else {
             buf.put(1)
             FfiConverterTypeHolderDetails.write(value, buf)
+        }
+    }
+}
+
+
+
+
+/**
+ * @suppress
+ */
+public object FfiConverterSequenceLong: FfiConverterRustBuffer<List<kotlin.Long>> {
+    override fun read(buf: ByteBuffer): List<kotlin.Long> {
+        val len = buf.getInt()
+        return List<kotlin.Long>(len) {
+            FfiConverterLong.read(buf)
+        }
+    }
+
+    override fun allocationSize(value: List<kotlin.Long>): ULong {
+        val sizeForLength = 4UL
+        val sizeForItems = value.map { FfiConverterLong.allocationSize(it) }.sum()
+        return sizeForLength + sizeForItems
+    }
+
+    override fun write(value: List<kotlin.Long>, buf: ByteBuffer) {
+        buf.putInt(value.size)
+        value.iterator().forEach {
+            FfiConverterLong.write(it, buf)
         }
     }
 }
@@ -2525,6 +2673,117 @@ public object FfiConverterMapStringString: FfiConverterRustBuffer<Map<kotlin.Str
 
 
         FfiConverterTypeLockOptions.lower(`options`),_status)
+}
+    )
+    }
+
+
+        /**
+         * Prepares the acquire of a single lock inside these transactions.
+         */
+    @Throws(CallFailed::class) fun `acquireInTransaction`(`transactions`: List<kotlin.Long>, `client`: kotlin.Long, `name`: kotlin.String, `options`: kotlin.Long): TransactionAcquire {
+            return FfiConverterTypeTransactionAcquire.lift(
+    uniffiRustCallWithError(CallFailed) { _status ->
+    UniffiLib.uniffi_fencelock_uniffi_fn_func_acquire_in_transaction(
+
+
+        FfiConverterSequenceLong.lower(`transactions`),
+        FfiConverterLong.lower(`client`),
+        FfiConverterString.lower(`name`),
+        FfiConverterLong.lower(`options`),_status)
+}
+    )
+    }
+
+
+        /**
+         * Returns the number of a new transaction, which lasts until `end_transaction`.
+         */ fun `beginTransaction`(): kotlin.Long {
+            return FfiConverterLong.lift(
+    uniffiRustCall() { _status ->
+    UniffiLib.uniffi_fencelock_uniffi_fn_func_begin_transaction(
+
+        _status)
+}
+    )
+    }
+
+
+        /**
+         * Fails unless the transaction may commit. It asks the servers to confirm the kept leases.
+         */
+    @Throws(CallFailed::class)
+    @Suppress("ASSIGNED_BUT_NEVER_ACCESSED_VARIABLE")
+     suspend fun `checkTransaction`(`transaction`: kotlin.Long) {
+        return uniffiRustCallAsync(
+        UniffiLib.uniffi_fencelock_uniffi_fn_func_check_transaction(
+        FfiConverterLong.lower(`transaction`),),
+        { future, callback, continuation -> UniffiLib.ffi_fencelock_uniffi_rust_future_poll_void(future, callback, continuation) },
+        { future, continuation -> UniffiLib.ffi_fencelock_uniffi_rust_future_complete_void(future, continuation) },
+        { future -> UniffiLib.ffi_fencelock_uniffi_rust_future_free_void(future) },
+        // lift function
+        { },
+
+        // Error FFI converter
+        CallFailed.ErrorHandler,
+    )
+    }
+
+        /**
+         * Ends a transaction. Returns the handles of the leases that the caller has to release, as a set.
+         */ fun `endTransaction`(`transaction`: kotlin.Long): List<kotlin.Long> {
+            return FfiConverterSequenceLong.lift(
+    uniffiRustCall() { _status ->
+    UniffiLib.uniffi_fencelock_uniffi_fn_func_end_transaction(
+
+
+        FfiConverterLong.lower(`transaction`),_status)
+}
+    )
+    }
+
+
+        /**
+         * Whether the client has a lease. A close inside a transaction then has to wait for its end.
+         */
+    @Throws(CallFailed::class) fun `hasLeases`(`client`: kotlin.Long): kotlin.Boolean {
+            return FfiConverterBoolean.lift(
+    uniffiRustCallWithError(CallFailed) { _status ->
+    UniffiLib.uniffi_fencelock_uniffi_fn_func_has_leases(
+
+
+        FfiConverterLong.lower(`client`),_status)
+}
+    )
+    }
+
+
+        /**
+         * Takes the place of a lease's release inside these transactions. Returns whether the lease stays
+         * held: its handle must then not be freed. Otherwise release it as usual.
+         */
+    @Throws(CallFailed::class) fun `keepLease`(`transactions`: List<kotlin.Long>, `lease`: kotlin.Long): kotlin.Boolean {
+            return FfiConverterBoolean.lift(
+    uniffiRustCallWithError(CallFailed) { _status ->
+    UniffiLib.uniffi_fencelock_uniffi_fn_func_keep_lease(
+
+
+        FfiConverterSequenceLong.lower(`transactions`),
+        FfiConverterLong.lower(`lease`),_status)
+}
+    )
+    }
+
+
+        /**
+         * Returns the text to append to the timeout of a wait inside these transactions.
+         */ fun `transactionTimeoutNote`(`transactions`: List<kotlin.Long>): kotlin.String {
+            return FfiConverterString.lift(
+    uniffiRustCall() { _status ->
+    UniffiLib.uniffi_fencelock_uniffi_fn_func_transaction_timeout_note(
+
+
+        FfiConverterSequenceLong.lower(`transactions`),_status)
 }
     )
     }
