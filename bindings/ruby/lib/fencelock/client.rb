@@ -147,6 +147,8 @@ module Fencelock
     #   round trip instead of two. A loss that only the response shows is then logged, not raised. Default true.
     # - `outlast_outage`: whether a wait without a timeout goes on through an outage of any length. Default false: it
     #   raises {UnavailableError} after 30 s without the server.
+    # - `until_commit`: whether a lock that is released inside a transaction of Active Record stays held until that
+    #   transaction ends. Turn it off for a lock that protects no rows. Default true.
     def lock(name, **options)
       Fencelock.refuse_block("lock", "use lock(name).synchronize { … }") if block_given?
       Lock.new(self, name, Options.shared(options))
@@ -181,7 +183,7 @@ module Fencelock
     # candidate that {Election#leader} shows. The other options are those of {#lock}.
     def election(name, label: "", **options)
       Fencelock.refuse_block("election", "use election(name).campaign { … }") if block_given?
-      Election.new(self, lock(name, label:, **options))
+      Election.new(self, lock(name, label:, **options).for_campaign)
     end
 
     # Runs the block, a job, on only one host for each tick. A tick is a string that is the same on all hosts, such as

@@ -70,7 +70,6 @@ module Fencelock
     end
 
     # Makes a lock whose timeout only limits the wait for a taken lock, and never cuts the first attempt short.
-    # As for any drop-in, a server that can't keep a lock causes only a warning.
     # @api private
     def with_full_first_attempt
       configured do |options, error|
@@ -78,6 +77,15 @@ module Fencelock
         raise Fencelock.take_error(error) unless status.zero?
       end
     end
+
+    # Makes the lock of a drop-in for another library. A server that can't keep a lock causes only a warning, and no
+    # transaction keeps the lease.
+    # @api private
+    def for_drop_in = with_flag("drop_in")
+
+    # Makes the lock of an election, whose wait has no default timeout inside a transaction.
+    # @api private
+    def for_campaign = with_flag("campaign")
 
     # Acquires the lock, runs the block with the {Lease}, and always releases the lock. Returns the block's result.
     #
@@ -138,6 +146,8 @@ module Fencelock
 
     # Returns this lock with more options, which the block sets as in {Options#configured}.
     def configured(&) = Lock.new(@client, @name, @options.configured(&))
+
+    def with_flag(flag) = configured { |options| Native.checked(:fencelock_options_set, options, flag, 1.0, nil, 0) }
 
     def acquire_lease(timeout)
       Fencelock.refuse_block("acquire", "use synchronize, which also releases the lock") if block_given?

@@ -74,6 +74,8 @@ module Fencelock
     attach_function :fencelock_lease_free, %i[uint64], :int32
     attach_function :fencelock_cancel_fire, %i[uint64 pointer], :int32
     attach_function :fencelock_cancel_free, %i[uint64], :int32
+    attach_function :fencelock_options_copy, %i[uint64 pointer pointer], :int32
+    attach_function :fencelock_options_set, %i[uint64 string double pointer size_t pointer], :int32
     attach_function :fencelock_options_add_lock, %i[uint64 uint64 buffer_in size_t uint64 pointer], :int32
     attach_function :fencelock_options_set_once, %i[uint64 buffer_in size_t uint64 pointer], :int32
     attach_function :fencelock_options_set_every_ms, %i[uint64 uint64 pointer], :int32

@@ -7,6 +7,8 @@ module Fencelock
   class Options
     # The cache is emptied at this size, as options such as a label may differ for every lock.
     MAX_SHARED = 256
+    # The options of the C library that only the gem itself sets.
+    INTERNAL = %i[campaign drop_in].freeze
 
     @shared = {}
 
@@ -22,6 +24,9 @@ module Fencelock
     end
 
     def self.record(ttl: nil, max_hold: nil, linger: nil, group: nil, **others)
+      internal = others.keys & INTERNAL
+      raise ArgumentError, "unknown keyword: #{internal.first.inspect}" if internal.any?
+
       times = {ttl:, max_hold:, linger:}.compact.to_h { |option, time| [option, Fencelock.millis(option, time)] }
       FencelockCalls::LockOptions.new(**times, group: group&.to_s, **others)
     end
@@ -31,9 +36,9 @@ module Fencelock
 
     attr_reader :handle
 
-    def initialize(record)
+    def initialize(record, handle = Fencelock.call_uniffi { FencelockCalls.keep_options(record) })
       @record = record
-      @handle = Fencelock.call_uniffi { FencelockCalls.keep_options(record) }
+      @handle = handle
       ObjectSpace.define_finalizer(self, self.class.finalizer(@handle))
     end
 
@@ -41,7 +46,9 @@ module Fencelock
 
     # Returns a copy that no other lock shares. The block sets more options, given its handle and an error pointer.
     def configured
-      Options.new(@record).tap { |copy| yield copy.handle, Native.results.error }
+      copy = Options.new(@record, Native.output(:fencelock_options_copy, @handle))
+      yield copy.handle, Native.results.error
+      copy
     end
   end
   private_constant :Options
