@@ -1,0 +1,33 @@
+# frozen_string_literal: true
+
+module Fencelock
+  # Keeps the schema `fencelock` out of db/schema.rb. Rails 7.1 and later would dump `create_schema "fencelock"`, which
+  # makes `db:schema:load` fail on a database that has had a lock. The first lock creates the schema where it is missing.
+  # @api private
+  module SchemaDump
+    # Marks the time of a dump, so that the program's own calls of `schema_names` still list every schema.
+    module Dumper
+      def dump(...)
+        Thread.current[:fencelock_dumping] = true
+        SchemaDump.watch_postgres
+        super
+      ensure
+        Thread.current[:fencelock_dumping] = nil
+      end
+    end
+
+    # Each version of Rails's dumper gets its schemas from this method.
+    module Adapter
+      def schema_names = Thread.current[:fencelock_dumping] ? super - ["fencelock"] : super
+    end
+
+    # Rails loads the adapter only for a program that uses PostgreSQL.
+    def self.watch_postgres
+      adapters = ::ActiveRecord::ConnectionAdapters
+      adapters::PostgreSQLAdapter.prepend(Adapter) if adapters.const_defined?(:PostgreSQLAdapter, false)
+    end
+
+    ActiveSupport.on_load(:active_record) { ::ActiveRecord::SchemaDumper.singleton_class.prepend(Dumper) }
+  end
+  private_constant :SchemaDump
+end
