@@ -90,7 +90,6 @@ NEED_OTHER_LIBRARIES = [
     "test_greenlets.py",
     "test_host_celery.py",
     "test_host_gunicorn.py",
-    "test_kept_locks.py",
     "test_one_thread.py",
     "test_otel.py",
     "test_redis_clients.py",
@@ -99,7 +98,7 @@ NEED_OTHER_LIBRARIES = [
     "test_tls.py",
     "test_transactions.py",
     "test_typing.py",
-    "test_until_commit.py",
+    "test_transactions_sqlalchemy.py",
     "test_watch.py",
 ]
 """Files whose tests all get the mark `ci`. The quick tier does not even import them."""

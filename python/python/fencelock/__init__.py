@@ -47,6 +47,7 @@ from fencelock._fenced import Fenced, fenced
 from fencelock._fenced_file import FencedFile
 from fencelock._locked import current_lease
 from fencelock._native import __version__
+from fencelock._transactions import _frameworks
 from fencelock.client import Client, Holder, Inspection, connect
 from fencelock.errors import (
     AcquireCancelledError,
@@ -114,3 +115,6 @@ else:
         if name not in ("aio", "measurements", "otel", "redis", "valkey"):
             raise AttributeError(f"module 'fencelock' has no attribute {name!r}")
         return importlib.import_module(f"fencelock.{name}")
+
+
+_frameworks.attach()

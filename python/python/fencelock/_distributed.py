@@ -178,6 +178,8 @@ class DistributedLock:
         group: The group under which the lock's metrics are reported, as in `Client.lock`.
         label: A description of the holder that `inspect` and `fencelock show` report, at most
             128 bytes. Default: the host and the process id.
+        until_commit: Whether a release inside a transaction of Django or SQLAlchemy takes effect
+            when that ends, as in `Client.lock`. Default True.
         refused: Unsupported arguments of redis-py's Lock. The error says what to write instead.
 
     Raises:
@@ -208,6 +210,7 @@ class DistributedLock:
         thread_local: bool = True,
         group: str = DEFAULT_GROUP,
         label: str = "",
+        until_commit: bool = True,
         **refused: Never,
     ) -> None:
         """Creates the lock object, without contacting the server."""
@@ -224,6 +227,7 @@ class DistributedLock:
         self._ttl = ttl
         self._group = group
         self._label = label
+        self._until_commit = until_commit
         self._limit = optional_seconds(blocking_timeout, "blocking_timeout")
         self._client = client if isinstance(client, Client) else None
         self._thread_local = thread_local
@@ -262,7 +266,13 @@ class DistributedLock:
         return self._active_client
 
     def _create_lock(self, client: Client) -> Lock:
-        return client.lock(self.lock_name, ttl=self._ttl, group=self._group, label=self._label)
+        return client.lock(
+            self.lock_name,
+            ttl=self._ttl,
+            group=self._group,
+            label=self._label,
+            until_commit=self._until_commit,
+        )
 
     def _current_lock(self) -> Lock:
         """Returns the underlying `Lock`, recreated if the program has changed `lock_name`."""
@@ -527,7 +537,8 @@ class DistributedLock:
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         """Restores the options from a pickle. The copy holds no lease."""
-        self.__dict__.update(state)
+        # A pickle of an earlier version has no `until_commit`.
+        self.__dict__.update({"_until_commit": True} | state)
         self._init_process_state()
 
     def __repr__(self) -> str:

@@ -13,6 +13,7 @@ from fencelock._arguments._hints import as_decorator
 from fencelock._arguments._options import Duration, check_callback, to_seconds
 from fencelock._arguments._signatures import ShownSignature, read_signature
 from fencelock._arguments._templates import LockName, job_name_function
+from fencelock._transactions import _kept
 from fencelock.recipes import Job, LockT, run_job
 
 if TYPE_CHECKING:
@@ -51,6 +52,8 @@ def run_if_due(lock: Lock, job: Job) -> bool:
     if lease is None:
         return False
     with lease:
+        if _kept.is_job_done(lease):
+            return False
         run_job(job, lease, is_periodic=True)
     return True
 

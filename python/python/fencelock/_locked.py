@@ -12,7 +12,6 @@ from fencelock._arguments._deferred import refuse_deferred_work
 from fencelock._arguments._hints import as_decorator
 from fencelock._arguments._options import Duration, deferred_kind, timeout_seconds
 from fencelock._arguments._templates import LockName, name_function
-from fencelock._scopes._calls import call_scope, check_until_commit, finish_call
 from fencelock._scopes._commits import CommitGuard
 from fencelock.errors import NotHeldError
 from fencelock.lease import Lease
@@ -97,11 +96,9 @@ def locked(
     create: Callable[[str], Lock],
     name: LockName,
     timeout: Duration | None,
-    until_commit: bool | None = None,
 ) -> Callable[[Callable[P, R]], Callable[P, R]]:
     """Returns the decorator for plain functions. `create` makes the lock with a name."""
     limit = timeout_seconds(timeout)
-    check_until_commit(until_commit)
     # Validate the options now, so that only the name can be invalid during a call.
     create("name")
 
@@ -117,13 +114,12 @@ def locked(
         def call(*args: P.args, **kwargs: P.kwargs) -> R:
             lock = create(name_of(*args, **kwargs))
             lock._enter_timeout = limit
-            with call_scope(lock, until_commit) as lease, CommitGuard(lease, until_commit):
+            with lock as lease, CommitGuard(lease):
                 token = _sync_lease.set(lease)
                 try:
                     result = function(*args, **kwargs)
                 finally:
                     _sync_lease.reset(token)
-                finish_call(lease, result, until_commit)
             refuse_deferred_work(function, result, strict=True)
             return result
 
@@ -136,11 +132,9 @@ def locked_async(
     create: Callable[[str], AsyncLock],
     name: LockName,
     timeout: Duration | None,
-    until_commit: bool | None = None,
 ) -> Callable[[Callable[P, Coroutine[Any, Any, R]]], Callable[P, Coroutine[Any, Any, R]]]:
     """Returns the decorator for coroutine functions. `create` makes the lock with a name."""
     limit = timeout_seconds(timeout)
-    check_until_commit(until_commit, is_async=True)
     create("name")
 
     def decorate(

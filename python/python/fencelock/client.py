@@ -35,6 +35,7 @@ from fencelock._process._credentials import CredentialsFunction
 from fencelock._redis._clients import RedisClient
 from fencelock._redis._probes import run_check, warn_of_other_keys
 from fencelock._scopes._tracking import enclosing_leases, is_in_event_loop, is_in_signal_handler
+from fencelock._transactions import _kept
 from fencelock.errors import FencelockError
 from fencelock.lease import Lease
 from fencelock.lock import Lock
@@ -254,6 +255,7 @@ class Client(ClientBase):
         linger: Duration | None = None,
         confirm_release: bool = True,
         outlast_outage: bool = False,
+        until_commit: bool = True,
         on_lost: Callable[[Lease], object] | None = None,
         **refused: Never,
     ) -> Lock:
@@ -288,6 +290,9 @@ class Client(ClientBase):
                 True.
             outlast_outage: Whether a wait without a timeout continues through an outage of any
                 length. Default False: it raises `UnavailableError` after 30 s without the server.
+            until_commit: Whether a lock that is released inside a transaction of
+                Django or SQLAlchemy stays held until that transaction ends. Turn it off for a
+                lock that protects no rows: its waits then have no default timeout. Default True.
             on_lost: A function that is called with each lost lease, as by `Lease.on_lost`.
             refused: Unsupported arguments of redis-py's `lock`. The error says what to write
                 instead.
@@ -309,6 +314,7 @@ class Client(ClientBase):
             linger,
             confirm_release,
             outlast_outage,
+            until_commit,
         )
         lock = object.__new__(Lock)
         lock._initialize(self, name, options, on_lost)
@@ -319,7 +325,7 @@ class Client(ClientBase):
         name: LockName,
         *,
         timeout: Duration | None = None,
-        until_commit: bool | None = None,
+        until_commit: bool | None = True,
         **options: Any,  # noqa: ANN401 -- those of `lock`
     ) -> Callable[[Callable[P, R]], Callable[P, R]]:
         """Returns a decorator: each call holds a lock that its arguments name, as in a `with`.
@@ -328,26 +334,17 @@ class Client(ClientBase):
         that commits, and below one that registers the function, such as a route or a task. After a
         known loss, a commit of Django or SQLAlchemy raises `LockLostError`.
 
-        With Django, give `until_commit=True`.
-
         Args:
             name: A template with the function's parameters, such as `"invoice-{id}"` or
                 `"invoice-{order.id}"`. A value must not be None, nor print a set or an address.
                 The name may also be a function that takes the same arguments.
-            timeout: The longest wait in seconds; 0 makes one attempt. Default: no limit.
-            until_commit: How long the lock lasts inside an `atomic` block of Django. With True,
-                until the transaction ends on each open database: a stalled wait raises
-                `WouldDeadlockError`, and any earlier end of the lease rolls the transaction back.
-                With False, or outside a transaction, the lock ends with the function. By default,
-                it is kept if the function has worked in the transaction, but a stalled wait or
-                `max_hold` can end it before the commit, with a warning.
+            timeout: The longest wait in seconds; 0 makes one attempt. Default: as in `acquire`.
+            until_commit: As in `lock`. None stands for the default, True.
             options: Options of `lock`, such as `ttl` and `shared`.
 
         Raises:
             InvalidArgumentError: The template or an option can't be used. A call raises it if its
                 arguments give no valid name, and also raises the errors of `Lock.acquire`.
-            UnsupportedError: A call with `until_commit=True` can't keep its lock: without Django,
-                with autocommit off, in an event loop, or in an open transaction of SQLAlchemy.
 
         Lock names:
             `client.locked` and the `every` decorator insert arguments into a name template.
@@ -382,55 +379,9 @@ class Client(ClientBase):
             `client.locked` raises a `TypeError` if the function returns a task or a future. The
             error doesn't stop a task that is already running. Django's `TemplateResponse` is
             rendered after the lock is released.
-
-        Stalled waits:
-            In a Django transaction, fencelock suspects a deadlock if you wait 10 s for a lock, and
-            the same clients hold it all that time. Such a wait is called *stalled*, although the
-            holder might only be slow. If you set a timeout below 12.5 s, fencelock suspects a
-            deadlock sooner: after 80 % of that timeout.
-
-            - **If the transaction holds a lock with `until_commit=True`**, a stalled wait raises
-              `WouldDeadlockError`. Roll back, and retry the transaction. A call with
-              `until_commit=True` and no timeout can raise this error even for the transaction's
-              first lock.
-            - **Otherwise**, fencelock releases each kept lock that another client is waiting for.
-              Your call keeps waiting for the lock that it requested. If your call has no timeout
-              and is still stalled 10 s after such a release, it raises `WouldDeadlockError`. The
-              holder then probably needs a database row that your transaction has locked. If
-              fencelock has released no lock, a call without a timeout only logs a warning.
-
-            fencelock relies on your timeouts instead of detecting a deadlock:
-
-            - if your code waits for a database row or for another thread
-            - if you call `try_acquire` in a loop
-            - if you use `fencelock.aio`
-            - if your timeout is 1 s or less
-            - if you set a timeout, and the transaction holds no lock from a decorator yet
-
-        Kept locks in Django:
-            A kept lock is released when its transaction ends, before Django runs the `on_commit`
-            hooks.
-
-            If you request the lock again in the same transaction, you get the same lease and the
-            same fencing token. This works with decorated functions, with `acquire()` and with
-            `lock_all`. Each new request restarts the timers for the TTL and for `max_hold`. If you
-            request a longer `max_hold`, or no limit, the lease gets that setting. You can't change
-            the lease's other options.
-
-            Reusing the lease has these limits:
-
-            - If the transaction holds a read lock, you can't reuse that lease to get a write lock.
-            - Drop-ins and scheduled jobs never reuse the transaction's lease.
-            - If the decorator doesn't set `until_commit=True`, a later `acquire()` can reuse the
-              lease only with the same `renew` setting. With `renew=False`, the TTLs must match too.
-
-            With autocommit off, fencelock releases the lock as soon as the function returns. By
-            default, fencelock holds the lock until the commit only if Django sees some of the
-            function's SQL. Django doesn't see SQL that is sent directly through the driver's
-            connection (`connection.connection`). Django also doesn't notice when the function
-            continues a `COPY` that its caller began.
         """
-        return locked(lambda filled: self.lock(filled, **options), name, timeout, until_commit)
+        options["until_commit"] = until_commit
+        return locked(lambda filled: self.lock(filled, **options), name, timeout)
 
     def adopt(
         self,
@@ -480,6 +431,7 @@ class Client(ClientBase):
         group: str = DEFAULT_GROUP,
         ttl: Duration = DEFAULT_TTL,
         outlast_outage: bool = False,
+        until_commit: bool = True,
         on_lost: Callable[[Lease], object] | None = None,
     ) -> Election:
         """Creates a leader election, in which the holder of the lock `name` is the leader.
@@ -491,6 +443,7 @@ class Client(ClientBase):
             ttl: How many seconds pass before a dead leader is replaced, as in `lock`.
             outlast_outage: Whether a campaign without a timeout continues through an outage of any
                 length, as in `lock`. Default False.
+            until_commit: Whether a release inside a transaction waits for its end, as in `lock`.
             on_lost: A function that is called with the lease when the lead is lost, before another
                 candidate leads.
 
@@ -498,7 +451,13 @@ class Client(ClientBase):
             InvalidArgumentError: The name or an option can't be used.
         """
         lock = self.lock(
-            name, label=label, group=group, ttl=ttl, outlast_outage=outlast_outage, on_lost=on_lost
+            name,
+            label=label,
+            group=group,
+            ttl=ttl,
+            outlast_outage=outlast_outage,
+            until_commit=until_commit,
+            on_lost=on_lost,
         )
         return Election(self, lock)
 
@@ -513,6 +472,7 @@ class Client(ClientBase):
         group: str = DEFAULT_GROUP,
         ttl: Duration = DEFAULT_TTL,
         keep: Duration | None = None,
+        until_commit: bool = True,
     ) -> bool:
         """Runs a job on one host of many, once for each tick.
 
@@ -530,6 +490,8 @@ class Client(ClientBase):
             ttl: How many seconds a dead host keeps the others from the job, as in `lock`.
             keep: How many seconds a finished job is remembered, counted from its start. Default 7
                 days.
+            until_commit: Whether a job inside a database transaction keeps its lock until that
+                ends, and is done only at the commit. Default True.
 
         Returns:
             Whether the job ran here.
@@ -547,7 +509,11 @@ class Client(ClientBase):
             True
             False
         """
-        lock = once_lock(self.lock(name, label=label, group=group, ttl=ttl), tick, keep)
+        lock = once_lock(
+            self.lock(name, label=label, group=group, ttl=ttl, until_commit=until_commit),
+            tick,
+            keep,
+        )
         return run_once(lock, job, timeout)
 
     @overload
@@ -561,6 +527,7 @@ class Client(ClientBase):
         group: str = ...,
         ttl: Duration = ...,
         max_hold: Duration | None = ...,
+        until_commit: bool = ...,
     ) -> bool: ...
 
     @overload
@@ -573,6 +540,7 @@ class Client(ClientBase):
         group: str = ...,
         ttl: Duration = ...,
         max_hold: Duration | None = ...,
+        until_commit: bool = ...,
     ) -> Decorator: ...
 
     def every(
@@ -585,6 +553,7 @@ class Client(ClientBase):
         group: str = DEFAULT_GROUP,
         ttl: Duration = DEFAULT_TTL,
         max_hold: Duration | None = None,
+        until_commit: bool = True,
     ) -> bool | Decorator:
         """Runs a periodic job if it is this host's turn. Without `job`, returns a decorator.
 
@@ -609,6 +578,8 @@ class Client(ClientBase):
             ttl: How many seconds a dead host keeps the others from the job, as in `lock`.
             max_hold: After how many seconds a run loses its lease, so that one that hangs does not
                 stop the job for good. Default: no limit.
+            until_commit: Whether a job inside a database transaction keeps its lock until that
+                ends, and is done only at the commit. Default True.
 
         Returns:
             Whether the job ran here. False comes at once, if the job is not due or runs elsewhere.
@@ -630,7 +601,14 @@ class Client(ClientBase):
         """
 
         def create(filled: str) -> Lock:
-            lock = self.lock(filled, label=label, group=group, ttl=ttl, max_hold=max_hold)
+            lock = self.lock(
+                filled,
+                label=label,
+                group=group,
+                ttl=ttl,
+                max_hold=max_hold,
+                until_commit=until_commit,
+            )
             return periodic_lock(lock, period)
 
         if job is NO_JOB:
@@ -707,6 +685,8 @@ class Client(ClientBase):
         grace, the call gives up once the server has confirmed no release for about 1 s. A second
         call can only shorten the grace.
 
+        Inside a database transaction, a client that has leases is closed when that ends.
+
         Args:
             grace: How many seconds running work may continue. No new lock is acquired, and leases
                 are renewed until their holders release them. Default 0. In a signal handler, in an
@@ -721,6 +701,8 @@ class Client(ClientBase):
             >>> client.close(grace=20)  # returns at once: nothing is held
         """
         limit = to_seconds(grace, "grace")
+        if _kept.postpone_close(self, limit):
+            return
         if limit and (self._is_used_by_caller() or _would_stall_thread()):
             self._begin_close(limit)
         else:

@@ -14,6 +14,7 @@ from fencelock._arguments._options import Duration, optional_seconds
 from fencelock._process import _events, _greenlets
 from fencelock._process._clients import has_cut_off
 from fencelock._scopes._tracking import begin_scope, current_caller
+from fencelock._transactions import _kept
 from fencelock.errors import ClosedError, FencelockError, LockLostError, NotHeldError
 
 
@@ -76,12 +77,19 @@ class Lease(LeaseBase):
     def release(self) -> None:
         """Releases the lock. The first waiter gets it at once.
 
+        Inside a transaction of Django or SQLAlchemy, the lease stays held until that ends, unless
+        the lock has `until_commit=False`.
+
         Raises:
             LockLostError: The lease was lost before.
             NotHeldError: The lease was released before.
             UnavailableError: The server did not confirm the release. It is retried in the
                 background until the lease ends.
         """
+        if not (_kept.finders and _kept.keep(self)):
+            self._release_now()
+
+    def _release_now(self) -> None:
         try:
             if self._lock._options.linger is not None and self._native.hand_on():
                 return
@@ -115,8 +123,7 @@ class Lease(LeaseBase):
             NotHeldError: The lease was released or detached.
             InvalidArgumentError: `keep` can't be used. The lease is still held.
             UnsupportedError: The store is ZooKeeper, or the lock has `shared`, `slots` or `linger`,
-                or is that of `once`. Or the lease is shared with a transaction that keeps it by
-                `until_commit=True`. The lease is still held.
+                or is that of `once`. Or a transaction keeps the lease. The lease is still held.
             UnavailableError: The server did not respond. The lock is released in the background.
         """
         seconds = optional_seconds(keep, "keep")
@@ -124,19 +131,13 @@ class Lease(LeaseBase):
 
     def _release_at_scope_end(self) -> None:
         """Releases the lease at the end of its scope. Waits only if `confirm_release` is on."""
+        if _kept.finders and _kept.keep(self):
+            return
         if not self._lock._options.confirm_release:
             hub = _greenlets.current_hub() if "greenlet" in sys.modules else None
             if self._native.leave_at_once(None if hub is None else hub.native):
                 return
-        self.release()
-
-    def _outlasting_lease(self) -> Lease | None:
-        """Returns the lease that holds the lock after this one's release, as for a transaction."""
-        return None
-
-    def _return_loan(self) -> bool:
-        """Ends the lease if it is a loan that leaves the lock taken. Returns whether it did."""
-        return False
+        self._release_now()
 
     def on_lost(self, callback: Callable[[Lease], object]) -> None:
         """Calls `callback(lease)` once when the lease is lost.

@@ -17,8 +17,7 @@ from fencelock._arguments._templates import warn_if_template
 from fencelock._process import _events, _greenlets
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes import _own_waits
-from fencelock._scopes._calls import call_scope, finish_call
-from fencelock._scopes._commits import CommitGuard, open_transaction
+from fencelock._scopes._commits import CommitGuard
 from fencelock._scopes._entries import FrameInfo
 from fencelock._scopes._own_waits import explain_own_wait, has_acquired
 from fencelock._scopes._tracking import (
@@ -29,6 +28,7 @@ from fencelock._scopes._tracking import (
     current_caller,
     this_thread,
 )
+from fencelock._transactions import _kept
 from fencelock.errors import LockLostError, WouldDeadlockError
 from fencelock.lease import Lease, exit_scope
 
@@ -78,7 +78,8 @@ class Lock(LockBase[Lease]):
 
         Args:
             timeout: The longest wait in seconds, also through outages; 0 makes one attempt. By
-                default, only an outage of the server ends the wait, after 30 s.
+                default, only an outage of the server ends the wait, after 30 s. Inside a database
+                transaction, or while one of this process keeps the lock, the default is 20 s.
             refused: Unsupported arguments of redis-py's `acquire`. The error says what to write
                 instead.
 
@@ -92,8 +93,8 @@ class Lock(LockBase[Lease]):
                 another task of this thread's event loop holds the lock, and this call would block
                 the loop. With a timeout, the error is also an `AcquireTimeoutError`. Without one,
                 it is also raised if the main thread has ended, and no thread can release the lease
-                of this process that blocks the wait. In a transaction of Django that keeps locks,
-                a stalled wait can raise it, too: see `Client.locked`.
+                of this process that blocks the wait. Or the caller's transaction keeps a lease
+                that can't serve this request, as a reader's can't serve a writer.
             UnavailableError: The server could not be reached before the timeout, or for 30 s
                 without one. To keep waiting, call again, or set `outlast_outage`.
             DeniedError: The server refused the password or a command.
@@ -118,6 +119,15 @@ class Lock(LockBase[Lease]):
 
     def _take(self, limit: float | None, caller_id: CallerId | None) -> Lease:
         """Like `_acquire`, but dropping the lease releases it unless `has_reached_caller`."""
+        if not (_kept.finders and (transactions := _kept.find_open())):
+            return self._take_new(limit, caller_id)
+        if (lease := self._take_kept(transactions, caller_id)) is not None:
+            return lease
+        with _kept.waiting(transactions, self, limit) as limit_inside:
+            return self._take_new(limit_inside, caller_id)
+
+    def _take_new(self, limit: float | None, caller_id: CallerId | None) -> Lease:
+        """Like `_take`, but never returns the lease of a transaction."""
         # The checks below are guarded by inline conditions: most acquires need none of them, and a
         # condition is cheaper than a call.
         if (
@@ -125,14 +135,6 @@ class Lock(LockBase[Lease]):
             and (lease := self._take_lingering(caller_id)) is not None
         ):
             return lease
-        native, long_wait = self._native, None
-        if "django.db" in sys.modules and (transaction := open_transaction()):
-            if (lease := transaction.lend(self, caller_id)) is not None:
-                return lease
-            transaction.make_way(self, waits=limit != 0, has_timeout=limit is not None)
-            # Other threads may acquire through this object, too, and wait for other locks of it.
-            native = native.for_one_acquire()
-            long_wait = transaction.watch_wait(self, limit, native.awaited)
         if _events.started_generation != _native.fork_generation():
             _events.start()
         key, thread = self._key, this_thread.leases
@@ -155,14 +157,14 @@ class Lock(LockBase[Lease]):
                     raise
                 return lease
         if hub is not None:
-            granted = hub.run(native.begin_acquire, limit, long_wait=long_wait)
+            granted = hub.run(self._native.begin_acquire, limit)
             return self._wrap_lease(granted, caller_id)
         # A wait without a timeout, outside the main thread, could keep the program from exiting.
         checked = self if limit is None and thread.is_secondary else None
         if may_block_holder and has_acquired(key):
             with explain_own_wait(key):
-                return self._wrap_lease(native.acquire(limit, checked, long_wait), caller_id)
-        return self._wrap_lease(native.acquire(limit, checked, long_wait), caller_id)
+                return self._wrap_lease(self._native.acquire(limit, checked), caller_id)
+        return self._wrap_lease(self._native.acquire(limit, checked), caller_id)
 
     def try_acquire(self, within: Duration | None = None) -> Lease | None:
         """Acquires the lock if it is free at this moment.
@@ -194,10 +196,8 @@ class Lock(LockBase[Lease]):
         """Like `_take`, but makes a single attempt."""
         if _events.started_generation != _native.fork_generation():
             _events.start()
-        if "django.db" in sys.modules and (transaction := open_transaction()):
-            if (lease := transaction.lend(self, caller_id)) is not None:
-                return lease
-            transaction.make_way(self, waits=False, has_timeout=False)
+        if _kept.finders and (lease := self._take_kept(_kept.find_open(), caller_id)) is not None:
+            return lease
         hub = _greenlets.current_hub()
         if hub is None:
             native = self._native.try_acquire(within)
@@ -207,6 +207,15 @@ class Lock(LockBase[Lease]):
 
     # An alias that `_spans` does not wrap, since a call inside `_take` already has a span.
     _try_take_untraced = _try_take
+
+    def _take_kept(
+        self, transactions: list[_kept.Transaction], caller_id: CallerId | None
+    ) -> Lease | None:
+        """Returns the lease that one of the transactions keeps for this lock, if there is one."""
+        lease = _kept.lend(transactions, self)
+        if lease is not None and caller_id is not None:
+            begin_scope(lease, caller_id)
+        return lease
 
     def _wrap_lease(self, native: _native.Lease, caller_id: CallerId | None) -> Lease:
         lease = Lease(native, self)
@@ -277,16 +286,15 @@ class Lock(LockBase[Lease]):
 
         @functools.wraps(function)
         def locked(*args: P.args, **kwargs: P.kwargs) -> R:
-            with call_scope(self) as lease, CommitGuard(lease):
+            with self as lease, CommitGuard(lease):
                 result = function(*args, **kwargs)
-                finish_call(lease, result)
             refuse_deferred_work(function, result)
             return result
 
         return locked
 
 
-_own_waits.acquire_code = Lock._take.__code__
+_own_waits.acquire_code = Lock._take_new.__code__
 
 
 def _reject_async_or_generator(function: Callable[P, R]) -> None:

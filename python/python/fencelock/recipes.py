@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import sys
-import time
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from itertools import islice
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
@@ -30,10 +29,11 @@ from fencelock._process import _events, _greenlets
 from fencelock._process._clients import has_cut_off
 from fencelock._process._events import log_extra, logger
 from fencelock._process._no_gil import NO_GIL
-from fencelock._scopes._commits import CommitGuard, confirm_all, job_scope, open_transaction
+from fencelock._scopes._commits import CommitGuard
 from fencelock._scopes._entries import Entries, FrameInfo
 from fencelock._scopes._tracking import begin_set_scope, check_not_nested, current_caller
-from fencelock.errors import ClosedError, InvalidArgumentError, LockLostError, NotHeldError
+from fencelock._transactions import _kept
+from fencelock.errors import ClosedError, InvalidArgumentError, LockLostError
 from fencelock.lease import Lease, exit_scope
 from fencelock.lock import Lock
 
@@ -81,10 +81,7 @@ class LocksBase(Generic[LockT]):
 
     def _check_not_nested(self, *, has_timeout: bool) -> None:
         """Raises `WouldDeadlockError` if a scope around the caller holds one of the locks."""
-        transaction = open_transaction()
         for lock in self._locks:
-            if transaction is not None:
-                transaction.make_way(lock, waits=True, has_timeout=has_timeout)
             check_not_nested(lock._key, has_timeout=has_timeout)
 
     def _all_leases(self, first: LeaseT) -> list[LeaseT]:
@@ -95,6 +92,15 @@ class LocksBase(Generic[LockT]):
             if native is not None:
                 leases.append(lock._wrap_lease(native, None))
         return leases
+
+    def _not_lent(self, lent: Mapping[int, LeaseBase]) -> list[LockT]:
+        """Returns the locks that are left to acquire, beside the leases of a transaction."""
+        return [lock for index, lock in enumerate(self._locks) if index not in lent]
+
+    def _in_order(self, lent: Mapping[int, LeaseT], others: Iterable[LeaseT]) -> list[LeaseT]:
+        """Merges the leases of a transaction with those of the `_not_lent` locks."""
+        rest = iter(others)
+        return [lent[index] if index in lent else next(rest) for index in range(len(self._locks))]
 
     def __repr__(self) -> str:
         """Shows the names."""
@@ -139,27 +145,11 @@ class Leases(LeasesBase[Lease]):
     def _release(self, *, is_scope_end: bool) -> None:
         self._set.note_end()
         try:
-            if self._set.has_loans:
-                self._release_with_loans(is_scope_end=is_scope_end)
-            else:
-                _release_set(self._set, is_scope_end=is_scope_end)
+            if (rest := _kept.keep_members(self._set)) is not None:
+                _release_set(rest, is_scope_end=is_scope_end)
         except LockLostError:
             self._set.keep_lost_until_notified()
             raise
-
-    def _release_with_loans(self, *, is_scope_end: bool) -> None:
-        """Returns the loans to their transaction, and releases the other leases."""
-        if not is_scope_end and self.lost_reason() is None:
-            self.check()
-        try:
-            confirm_all(filter(None, (lease._outlasting_lease() for lease in self)))
-        finally:
-            own = HeldSet([lease for lease in self if not lease._return_loan()])
-            with suppress(LockLostError, NotHeldError):
-                _release_set(own, is_scope_end=is_scope_end)
-        # Only the whole set knows which loss was the first.
-        with suppress(NotHeldError):
-            self._set._native.check()
 
     def on_lost(self, callback: Callable[[Lease], object]) -> None:
         """Calls `callback(lease)` for each lease that is lost, in the order of the losses.
@@ -257,14 +247,11 @@ class Locks(LocksBase[Lock]):
         return self._acquire(timeout_seconds(timeout))
 
     def _acquire(self, limit: float | None) -> Leases:
-        if (missing := self._missing_beside_kept()) is not None:
-            began_at = time.monotonic()
-            taken = Locks(missing)._acquire(limit) if missing else Leases()
-            if (leases := self._add_kept(taken)) is not None:
-                return leases
-            # A kept lock has ended during the wait, so it has to be taken in order with the others.
-            left = None if limit is None else max(0, limit - (time.monotonic() - began_at))
-            return self._acquire(left)
+        if _kept.finders:
+            with _kept.lending(self._locks) as lent:
+                if lent:
+                    rest = self._not_lent(lent)
+                    return Leases(self._in_order(lent, Locks(rest)._acquire(limit) if rest else ()))
         if limit != 0:
             self._check_not_nested(has_timeout=limit is not None)
         return self._hand_over(self._first._take(limit, None))
@@ -278,32 +265,16 @@ class Locks(LocksBase[Lock]):
         Raises:
             FencelockError: The same errors as `Lock.try_acquire`.
         """
-        if (missing := self._missing_beside_kept()) is not None:
-            taken = Locks(missing).try_acquire() if missing else Leases()
-            return None if taken is None else self._add_kept(taken)
+        if _kept.finders:
+            with _kept.lending(self._locks) as lent:
+                if lent:
+                    rest = self._not_lent(lent)
+                    if (others := Locks(rest).try_acquire() if rest else ()) is not None:
+                        return Leases(self._in_order(lent, others))
+                    _kept.give_back(lent.values())
+                    return None
         first = self._first._try_take(None, None)
         return None if first is None else self._hand_over(first)
-
-    def _missing_beside_kept(self) -> list[Lock] | None:
-        """Returns the locks that the caller's transaction can't lend; None if it can lend none."""
-        if (transaction := open_transaction()) is None:
-            return None
-        missing = [lock for lock in self._locks if not transaction.can_lend(lock)]
-        return missing if len(missing) < len(self._locks) else None
-
-    def _add_kept(self, taken: Leases) -> Leases | None:
-        """Completes `taken` by the transaction's leases. If one has ended, releases all instead."""
-        transaction, by_key = open_transaction(), {lease._lock._key: lease for lease in taken}
-        with ExitStack() as undo:
-            undo.callback(taken._release_at_scope_end)
-            for lock in self._locks:
-                if lock._key not in by_key:
-                    if transaction is None or (loan := transaction.lend(lock, None)) is None:
-                        return None
-                    by_key[lock._key] = undo.push(loan)
-            leases = Leases(by_key[lock._key] for lock in self._locks)
-            undo.pop_all()
-        return leases
 
     def _hand_over(self, first: Lease) -> Leases:
         """Collects the leases of all locks, and makes the caller their owner."""
@@ -374,7 +345,7 @@ class Election:
     def __init__(self, client: Client, lock: Lock) -> None:
         """Not for direct use: call `Client.election`."""
         self._client = client
-        self._lock = lock
+        self._lock = lock._for_campaign()
 
     def campaign(self, timeout: Duration | None = None) -> Lease:
         """Waits until this candidate leads.
@@ -442,7 +413,7 @@ def run_once(lock: Lock, job: Job, timeout: Duration | None) -> bool:
     check_callback(job, "the job")
     lock._enter_timeout = timeout_seconds(timeout)
     with lock as lease:
-        if lease._native.is_done:
+        if _kept.is_job_done(lease):
             return False
         run_job(job, lease)
     return True
@@ -466,10 +437,11 @@ def _warn_of_silent_exit(lease: LeaseBase) -> Iterator[None]:
 
 
 def run_job(job: Job, lease: Lease, *, is_periodic: bool = False) -> None:
-    """Runs a job in the scope of its lease, and marks it as done."""
-    with _warn_of_silent_exit(lease), job_scope(lease), CommitGuard(lease):
+    """Runs a job in the scope of its lease, and marks it as done, now or at the commit."""
+    with _warn_of_silent_exit(lease), CommitGuard(lease):
         result = job(*job_arguments(job, lease))
         refuse_deferred_work(job, result)
         if is_periodic:
             refuse_unstarted_generator(result)
-    _greenlets.call(lease._native.mark_done, lease._native.begin_mark_done)
+    if not _kept.postpone_mark(lease):
+        _greenlets.call(lease._native.mark_done, lease._native.begin_mark_done)

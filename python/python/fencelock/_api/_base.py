@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 import time
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, NoReturn, Self, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, NoReturn, Self, TypeVar, cast
 
 from fencelock import _native
 from fencelock._arguments import _hints, _options
@@ -34,6 +34,9 @@ from fencelock._scopes import _tracking
 from fencelock._scopes._entries import Entries
 from fencelock._scopes._tracking import CallerId, this_thread
 from fencelock.errors import LossReason
+
+if TYPE_CHECKING:
+    from fencelock._transactions._kept import PendingJob
 
 LeaseT = TypeVar("LeaseT", bound="LeaseBase")
 OnLost = Callable[[LeaseT], object]
@@ -252,6 +255,16 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
         """Whether a wait without a timeout continues through an outage of any length."""
         return self._options.outlast_outage
 
+    @property
+    def until_commit(self) -> bool:
+        """Whether a release inside a database transaction takes effect when that ends."""
+        return self._options.until_commit
+
+    def _for_campaign(self) -> Self:
+        """Returns a copy of this lock whose waits get no default timeout."""
+        settings = _native.Settings([*self._options.given, ("campaign", True)])
+        return self._with_native(settings.lock(self._client._native, self._name))
+
     def _with_native(self, native: _native.Lock) -> Self:
         """Returns a copy of this lock that acquires `native` instead."""
         lock = object.__new__(type(self))
@@ -275,6 +288,17 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
     def _wrap_lease(self, native: _native.Lease, caller_id: CallerId | None) -> LeaseT:
         """Wraps the engine's lease. With a `caller_id`, it also begins a scope for that caller."""
         raise NotImplementedError
+
+    def _reuse_lease(self, kept: LeaseBase) -> LeaseT:
+        """Returns a transaction's lease as the result of an acquire of this lock."""
+        if kept._lock._client._is_async == self._client._is_async:
+            lease = cast("LeaseT", kept)
+            if self._on_lost is not None and self._on_lost not in kept._callbacks.values():
+                cast("Any", lease).on_lost(self._on_lost)
+        else:
+            lease = self._wrap_lease(kept._native, None)
+            lease._was_kept, lease._job = True, kept._job
+        return lease
 
     def _allows_many_holders(self) -> bool:
         return self.shared or self.slots is not None
@@ -322,7 +346,11 @@ class LeaseBase(metaclass=_hints.HintedMeta):
     )
 
     _display_name: ClassVar[str]
-    _is_loan: ClassVar[bool] = False
+    # These two are in `__dict__` once they are set, so that other leases don't pay for them.
+    _was_kept = False
+    """Whether a transaction has ever kept the lease."""
+    _job: PendingJob | None = None
+    """The last run of a job that has finished under this lease."""
 
     def __init__(self, native: _native.Lease, lock: LockBase[Any]) -> None:
         """Not for direct use: call `Lock.acquire`."""

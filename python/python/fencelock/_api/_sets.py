@@ -17,20 +17,15 @@ if TYPE_CHECKING:
 LeaseT = TypeVar("LeaseT", bound=LeaseBase)
 
 
-def _is_returned(lease: LeaseBase) -> bool:
-    """Whether this is a loan that has ended, and so no longer stands for a lease of the engine."""
-    return not isinstance(lease._native, _native.Lease)
-
-
 class HeldSet:
     """The state of a `Leases`, which as a tuple can't be the target of a weak reference.
 
     Attributes:
         leases: The leases, in the order of the indexes that the engine reports.
-        has_loans: Whether a transaction of Django has lent one of the leases.
         by_lock: The leases of each lock, once the set has a scope.
         callbacks: The `on_lost` callbacks. They live here, as they may refer to the leases.
         has_ended: Whether the release of the whole set has begun.
+        was_kept: Whether that release has left leases to a transaction.
     """
 
     __slots__ = (
@@ -39,16 +34,16 @@ class HeldSet:
         "by_lock",
         "callbacks",
         "has_ended",
-        "has_loans",
         "leases",
+        "was_kept",
     )
 
     def __init__(self, leases: Sequence[LeaseBase]) -> None:
         self.by_lock: dict[LockKey, list[LeaseBase]] = {}
         self.callbacks: dict[LossNotice, Callable[[Any], object]] = {}
         self.has_ended = False
-        self.leases = [lease for lease in leases if not _is_returned(lease)]
-        self.has_loans = any(lease._is_loan for lease in leases)
+        self.leases = list(leases)
+        self.was_kept = False
         self._native = _native.LeaseSet([lease._native for lease in self.leases])
 
     def _is_in_use(self) -> bool:
@@ -100,8 +95,7 @@ class LossNotice:
         if (held := self._set()) is None or (callback := held.callbacks.get(self)) is None:
             return False
         for index in indexes:
-            if not _is_returned(held.leases[index]):
-                _events.run_callback(callback, held.leases[index])
+            _events.run_callback(callback, held.leases[index])
         if has_ended:
             held.callbacks.pop(self, None)
             self.kept_set = None
@@ -122,11 +116,11 @@ class LeasesBase(tuple[LeaseT, ...]):
 
     def is_held(self) -> bool:
         """Whether `check` succeeds at this moment. It needs no round trip."""
-        return self._set._native.is_held() and not self._has_returned_all()
+        return self._set._native.is_held()
 
     def remaining(self) -> float:
         """How many seconds all leases last without renewal; 0 if the set is not held."""
-        return 0.0 if self._has_returned_all() else self._set._native.remaining()
+        return self._set._native.remaining()
 
     def lost_reason(self) -> LossReason | None:
         """The reason of the first loss; None if no lease was lost."""
@@ -144,9 +138,3 @@ class LeasesBase(tuple[LeaseT, ...]):
             NotHeldError: All leases were released.
         """
         self._set._native.check()
-        if self._has_returned_all():
-            self[0].check()
-
-    def _has_returned_all(self) -> bool:
-        """Whether no lease is held, while the engine may count one that a transaction keeps."""
-        return self._set.has_loans and not any(lease.is_held() for lease in self)

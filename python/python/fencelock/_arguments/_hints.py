@@ -93,9 +93,6 @@ CLIENT_LOCK: Final = {
     "thread_local": "leave it out: every thread that has the lease may release it",
     "raise_on_release_error": _RAISE_ON_RELEASE_ERROR_HINT,
     "lock_class": "leave it out",
-    "until_commit": "only the synchronous client.locked and LockedTask have it: use one of them, "
-    "or leave it out, and take the lock around the outermost transaction, as an atomic() inside "
-    "another one or under ATOMIC_REQUESTS commits nothing",
 }
 """Arguments of redis-py's `Redis.lock`, and of `Client.locked`, that `Client.lock` lacks."""
 

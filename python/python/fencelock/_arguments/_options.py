@@ -174,6 +174,11 @@ def _check_named_text(value: str, name: str) -> str:
     return check_str(value, f"the {name}")
 
 
+def check_until_commit(value: bool | None, name: str = "until_commit") -> bool:
+    """Like `check_bool`, but None stands for the default, True."""
+    return value is None or check_bool(value, name)
+
+
 LOCK_OPTIONS: Final[dict[str, tuple[object, Callable[[Any, str], object]]]] = {
     "ttl": (DEFAULT_TTL, to_seconds),
     "renew": (True, check_bool),
@@ -186,6 +191,7 @@ LOCK_OPTIONS: Final[dict[str, tuple[object, Callable[[Any, str], object]]]] = {
     "linger": (None, to_seconds),
     "confirm_release": (True, check_bool),
     "outlast_outage": (False, check_bool),
+    "until_commit": (True, check_until_commit),
 }
 """The engine's name of each option, with its default in signatures and its validator."""
 
@@ -205,6 +211,8 @@ class LockOptions:
     linger: float | None
     confirm_release: bool
     outlast_outage: bool
+    until_commit: bool
+    given: tuple[tuple[str, object], ...]
     native: _native.Settings
 
 
@@ -223,7 +231,7 @@ def _convert_lock_options(*given: object) -> LockOptions:
         # The engine chooses its own default, which for `ttl` and `min_replicas` is the URL's.
         if not _is_default(checked, default):
             pairs.append((name, checked))
-    return LockOptions(**values, native=_native.Settings(pairs))
+    return LockOptions(**values, given=tuple(pairs), native=_native.Settings(pairs))
 
 
 def lock_options(*given: Any) -> LockOptions:  # noqa: ANN401

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from contextvars import Context
 from importlib import import_module
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeVar
 from weakref import WeakKeyDictionary, ref
 
 from fencelock import _native
@@ -24,11 +24,6 @@ from fencelock._process._completions import BeginOperation, CompletionQueue, Ts
 
 ResultT = TypeVar("ResultT")
 
-LongWait: TypeAlias = tuple[float, Callable[[], float]]
-"""A delay in seconds, and a function that a waiting caller then runs. The function returns the next
-delay, or ends the wait by an exception.
-"""
-
 SHORTEST_TIMER: Final = 0.001
 """The shortest time, in seconds, for which gevent on libuv starts a timer without a warning."""
 
@@ -36,22 +31,16 @@ SHORTEST_TIMER: Final = 0.001
 class Waiter:
     """Suspends one greenlet until its operation completes."""
 
-    __slots__ = ("_pause", "_wake", "failure", "is_complete", "long_wait", "result")
+    __slots__ = ("_pause", "_wake", "failure", "is_complete", "result")
 
     def __init__(self, pause: Callable[..., object], wake: Callable[[], object]) -> None:
         self._pause, self._wake = pause, wake
         self.is_complete = False
-        self.long_wait: LongWait | None = None
         self.result: Any = None
         self.failure: BaseException | None = None
 
     def pause(self) -> None:
         """Lets other greenlets run until the operation has completed."""
-        if self.long_wait is not None:
-            delay, check = self.long_wait
-            self._pause(max(delay, SHORTEST_TIMER))
-            while not self.is_complete:
-                self._pause(max(check(), SHORTEST_TIMER))
         while not self.is_complete:
             self._pause()
 
@@ -83,21 +72,18 @@ class Hub(CompletionQueue[Waiter]):
         """Stops watching the descriptor, which is closed in a forked child."""
         raise NotImplementedError
 
-    def run(self, begin: BeginOperation[*Ts], *args: *Ts, long_wait: LongWait | None = None) -> Any:  # noqa: ANN401
+    def run(self, begin: BeginOperation[*Ts], *args: *Ts) -> Any:  # noqa: ANN401
         """Runs an operation and returns its result. A `kill` or a `Timeout` cancels it cleanly."""
-        result = self.finish(*self.begin(begin, *args, long_wait=long_wait))
+        result = self.finish(*self.begin(begin, *args))
         # The greenlet may resume long after the grant, so the engine decides whether the lease is
         # still usable or the acquire must continue.
         while isinstance(result, _native.Lease) and not result.accept():
-            result = self.finish(*self.begin(result.begin_resume, long_wait=long_wait))
+            result = self.finish(*self.begin(result.begin_resume))
         return result
 
-    def begin(
-        self, begin: BeginOperation[*Ts], *args: *Ts, long_wait: LongWait | None = None
-    ) -> tuple[int, Waiter, object]:
+    def begin(self, begin: BeginOperation[*Ts], *args: *Ts) -> tuple[int, Waiter, object]:
         """Starts an operation. Pass the returned tuple to `finish` to wait for it."""
         operation_id, waiter = next(self.operation_ids), self.new_waiter()
-        waiter.long_wait = long_wait
         operation = begin(self.native, operation_id, *args)
         if operation is True:
             waiter.is_complete = True

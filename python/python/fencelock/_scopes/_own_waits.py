@@ -23,7 +23,7 @@ WARN_AFTER: Final = 2.0
 """How many seconds a thread waits for its own lock before a warning is logged."""
 
 acquire_code: object = None
-"""The code object of `Lock._take`, which identifies the stack frames of blocking acquires."""
+"""The code object of `Lock._take_new`, which identifies the stack frames of blocking acquires."""
 
 
 def has_acquired(key: LockKey) -> bool:

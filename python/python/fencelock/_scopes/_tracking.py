@@ -121,7 +121,7 @@ def check_not_nested(key: LockKey, *, has_timeout: bool) -> None:
     Raises:
         WouldDeadlockError: The caller would wait for itself.
     """
-    # Look at the scopes only if needed, as a transaction has one for each lock that it keeps.
+    # Look at the scopes only if needed, as there may be many.
     if not this_thread.leases.has_held(key):
         return
     for lease in enclosing_leases(key):

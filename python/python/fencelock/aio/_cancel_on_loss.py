@@ -13,7 +13,7 @@ from fencelock.aio._port import get_port
 if TYPE_CHECKING:
     from fencelock._api._base import LeaseBase
     from fencelock.aio._port import Receivers
-    from fencelock.aio.lock import Lock
+    from fencelock.aio.lease import Lease
 
 Watched: TypeAlias = _native.Lease | HeldSet
 
@@ -29,7 +29,7 @@ def cancel_on_loss(task: Any, watched: Watched | None) -> CancelOnLoss:  # noqa:
 
 def cancels_on_loss(lease: LeaseBase) -> bool:
     """Whether the loss of this lease cancels the block that holds it."""
-    return cast("Lock", lease._lock)._on_loss == "cancel"
+    return cast("Lease", lease)._on_loss == "cancel"
 
 
 class CancelOnLoss:

@@ -30,6 +30,7 @@ from fencelock._locked import P, R, locked_async
 from fencelock._process._credentials import CredentialsFunction, RunCoroutine
 from fencelock._redis._clients import RedisClient
 from fencelock._redis._probes import run_check_async, warn_of_other_keys
+from fencelock._transactions import _kept
 from fencelock.aio._credentials import LoopRunner
 from fencelock.aio._entering import Entering
 from fencelock.aio._port import run_operation, run_uncancellable
@@ -196,6 +197,7 @@ class Client(ClientBase):
         linger: Duration | None = None,
         confirm_release: bool = True,
         outlast_outage: bool = False,
+        until_commit: bool = True,
         on_lost: Callable[[Lease], object] | None = None,
         on_loss: OnLoss = "cancel",
         **refused: Never,
@@ -231,6 +233,9 @@ class Client(ClientBase):
                 Default True.
             outlast_outage: Whether a wait without a timeout continues through an outage of any
                 length. Default False: it raises `UnavailableError` after 30 s without the server.
+            until_commit: Whether a lock that is released inside a transaction of
+                SQLAlchemy stays held until that transaction ends. Turn it off for a
+                lock that protects no rows: its waits then have no default timeout. Default True.
             on_lost: A function that is called with each lost lease, as by `Lease.on_lost`.
             on_loss: With `"cancel"`, a lost lease cancels the body of its `async with`. With
                 `"event"` the block continues, and has to check the lease. Default `"cancel"`.
@@ -254,6 +259,7 @@ class Client(ClientBase):
             linger,
             confirm_release,
             outlast_outage,
+            until_commit,
         )
         lock = object.__new__(Lock)
         lock._on_loss = check_on_loss(on_loss, name)
@@ -265,7 +271,7 @@ class Client(ClientBase):
         name: LockName,
         *,
         timeout: Duration | None = None,
-        until_commit: bool | None = None,
+        until_commit: bool | None = True,
         **options: Any,  # noqa: ANN401 -- those of `lock`
     ) -> Callable[[Callable[P, Coroutine[Any, Any, R]]], Callable[P, Coroutine[Any, Any, R]]]:
         """Returns a decorator: each call holds the lock that its arguments name.
@@ -278,18 +284,16 @@ class Client(ClientBase):
             name: A template with the function's parameters, such as `"invoice-{id}"` or
                 `"invoice-{order.id}"`. A value must not be None or a set, nor print as its address.
                 The name may also be a function that takes the same arguments.
-            timeout: The longest wait in seconds; 0 makes one attempt. Default: no limit.
-            until_commit: False or None: the lock of a coroutine always ends with the function.
+            timeout: The longest wait in seconds; 0 makes one attempt. Default: as in `acquire`.
+            until_commit: As in `lock`. None stands for the default, True.
             options: Options of `lock`, such as `ttl` and `shared`.
 
         Raises:
             InvalidArgumentError: The template or an option can't be used. A call raises it if its
                 arguments give no valid name, and also raises the errors of `Lock.acquire`.
-            UnsupportedError: `until_commit` is True.
         """
-        return locked_async(
-            lambda filled: self.lock(filled, **options), name, timeout, until_commit
-        )
+        options["until_commit"] = until_commit
+        return locked_async(lambda filled: self.lock(filled, **options), name, timeout)
 
     def adopt(
         self,
@@ -340,6 +344,7 @@ class Client(ClientBase):
         group: str = DEFAULT_GROUP,
         ttl: Duration = DEFAULT_TTL,
         outlast_outage: bool = False,
+        until_commit: bool = True,
         on_lost: Callable[[Lease], object] | None = None,
     ) -> Election:
         """Creates a leader election, in which the holder of the lock `name` is the leader.
@@ -347,7 +352,13 @@ class Client(ClientBase):
         The arguments and errors are those of `fencelock.Client.election`.
         """
         lock = self.lock(
-            name, label=label, group=group, ttl=ttl, outlast_outage=outlast_outage, on_lost=on_lost
+            name,
+            label=label,
+            group=group,
+            ttl=ttl,
+            outlast_outage=outlast_outage,
+            until_commit=until_commit,
+            on_lost=on_lost,
         )
         return Election(self, lock)
 
@@ -362,6 +373,7 @@ class Client(ClientBase):
         group: str = DEFAULT_GROUP,
         ttl: Duration = DEFAULT_TTL,
         keep: Duration | None = None,
+        until_commit: bool = True,
     ) -> bool:
         """Runs a job on one host of many, once for each tick. Returns whether it ran here.
 
@@ -382,7 +394,11 @@ class Client(ClientBase):
             True
             False
         """
-        lock = once_lock(self.lock(name, label=label, group=group, ttl=ttl), tick, keep)
+        lock = once_lock(
+            self.lock(name, label=label, group=group, ttl=ttl, until_commit=until_commit),
+            tick,
+            keep,
+        )
         return await run_once(lock, job, timeout)
 
     @overload
@@ -396,6 +412,7 @@ class Client(ClientBase):
         group: str = ...,
         ttl: Duration = ...,
         max_hold: Duration | None = ...,
+        until_commit: bool = ...,
     ) -> Coroutine[Any, Any, bool]: ...
 
     @overload
@@ -408,6 +425,7 @@ class Client(ClientBase):
         group: str = ...,
         ttl: Duration = ...,
         max_hold: Duration | None = ...,
+        until_commit: bool = ...,
     ) -> AsyncDecorator: ...
 
     @passes_as_async
@@ -421,6 +439,7 @@ class Client(ClientBase):
         group: str = DEFAULT_GROUP,
         ttl: Duration = DEFAULT_TTL,
         max_hold: Duration | None = None,
+        until_commit: bool = True,
     ) -> Coroutine[Any, Any, bool] | AsyncDecorator:
         """Runs a periodic job if it is this host's turn. Without `job`, returns a decorator.
 
@@ -443,7 +462,14 @@ class Client(ClientBase):
         """
 
         def create(filled: str) -> Lock:
-            lock = self.lock(filled, label=label, group=group, ttl=ttl, max_hold=max_hold)
+            lock = self.lock(
+                filled,
+                label=label,
+                group=group,
+                ttl=ttl,
+                max_hold=max_hold,
+                until_commit=until_commit,
+            )
             return periodic_lock(lock, period)
 
         if job is NO_JOB:
@@ -513,6 +539,8 @@ class Client(ClientBase):
         grace, the call gives up once the server has confirmed no release for about 1 s. A cancelled
         call still closes the client. A second call can only shorten the grace.
 
+        Inside a database transaction, a client that has leases is closed when that ends.
+
         Args:
             grace: How many seconds running work may continue. No new lock is acquired, and leases
                 are renewed until their holders release them. Default 0. Inside an `async with` that
@@ -530,6 +558,8 @@ class Client(ClientBase):
             >>> asyncio.run(main())
         """
         limit = to_seconds(grace, "grace")
+        if _kept.postpone_close(self, limit):
+            return
         if limit and self._is_used_by_caller():
             self._begin_close(limit)
             return

@@ -11,6 +11,7 @@ from fencelock._api._base import LeaseBase
 from fencelock._arguments import _hints, _options
 from fencelock._arguments._options import Duration, optional_seconds
 from fencelock._scopes._tracking import begin_scope, current_caller
+from fencelock._transactions import _kept
 from fencelock.aio._cancel_on_loss import CancelOnLoss, cancel_on_loss
 from fencelock.aio._port import (
     call_on_loss,
@@ -73,7 +74,7 @@ class Lease(LeaseBase):
         refused
     """
 
-    __slots__ = ("_cancellers",)
+    __slots__ = ("_cancellers", "_on_loss")
 
     _display_name = "fencelock.aio.Lease"
 
@@ -83,6 +84,7 @@ class Lease(LeaseBase):
         """Not for direct use: call `Lock.acquire`."""
         LeaseBase.__init__(self, native, lock)
         self._cancellers: list[CancelOnLoss] = []
+        self._on_loss = lock._on_loss
 
     async def renew(self) -> None:
         """Renews the lease now, for its full TTL. Background renewal is not affected.
@@ -98,6 +100,9 @@ class Lease(LeaseBase):
     async def release(self) -> None:
         """Releases the lock. The first waiter gets it at once.
 
+        Inside a transaction of SQLAlchemy, the lease stays held until that ends, unless
+        the lock has `until_commit=False`.
+
         If the call is cancelled, the release continues in the background.
 
         Raises:
@@ -106,6 +111,8 @@ class Lease(LeaseBase):
             UnavailableError: The server did not confirm the release. It is retried in the
                 background until the lease ends.
         """
+        if _kept.finders and _kept.keep(self):
+            return
         try:
             if self._lock._options.linger is None or not self._native.hand_on():
                 await run_operation(self._native.begin_release, None)
@@ -130,7 +137,7 @@ class Lease(LeaseBase):
             NotHeldError: The lease was released or detached.
             InvalidArgumentError: `keep` can't be used. The lease is still held.
             UnsupportedError: The store is ZooKeeper, or the lock has `shared`, `slots` or `linger`,
-                or is that of `once`. The lease is still held.
+                or is that of `once`. Or a transaction keeps the lease. The lease is still held.
             UnavailableError: The server did not respond. The lock is released in the background.
         """
         text: str = await run_operation(self._native.begin_detach, optional_seconds(keep, "keep"))
@@ -167,7 +174,7 @@ class Lease(LeaseBase):
 
     def _cancel_block_on_loss(self, task: object) -> None:
         """Makes a loss cancel the task's `async with` block, if `on_loss` is "cancel"."""
-        watched = self._native if self._lock._on_loss == "cancel" else None
+        watched = self._native if self._on_loss == "cancel" else None
         self._cancellers.append(cancel_on_loss(task, watched))
 
     if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
@@ -207,9 +214,11 @@ class Lease(LeaseBase):
             self._cancellers.append(CancelOnLoss(None, None))
             await self.__aexit__(type(other), other, other.__traceback__)
             raise
-        if not self._lock._options.confirm_release and release_without_waiting(self._native):
-            return
         try:
+            if _kept.finders and _kept.keep(self):
+                return
+            if not self._lock._options.confirm_release and release_without_waiting(self._native):
+                return
             if self._lock._options.linger is None or not self._native.hand_on():
                 await run_uncancellable(self._native.begin_release, RELEASE_LIMIT)
         except NotHeldError:

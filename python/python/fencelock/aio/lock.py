@@ -19,7 +19,7 @@ from typing import (
     get_args,
 )
 
-from fencelock._api._base import ClientBase, LockBase, OnLost
+from fencelock._api._base import ClientBase, LeaseBase, LockBase, OnLost
 from fencelock._arguments import _hints
 from fencelock._arguments._deferred import refuse_deferred_work
 from fencelock._arguments._options import Duration, optional_seconds, timeout_seconds
@@ -34,6 +34,7 @@ from fencelock._scopes._tracking import (
     current_caller,
     this_thread,
 )
+from fencelock._transactions import _kept
 from fencelock.aio import _unbounded
 from fencelock.aio._entering import Entering
 from fencelock.aio._port import current_task, run_operation
@@ -127,7 +128,8 @@ class Lock(LockBase[Lease]):
 
         Args:
             timeout: The longest wait in seconds, also through outages; 0 makes one attempt. By
-                default, only an outage of the server ends the wait, after 30 s.
+                default, only an outage of the server ends the wait, after 30 s. Inside a database
+                transaction, or while one of this process keeps the lock, the default is 20 s.
             refused: Unsupported arguments of redis-py's `acquire`. The error says what to write
                 instead.
 
@@ -139,7 +141,8 @@ class Lock(LockBase[Lease]):
             WouldDeadlockError: This task is inside an `async with` that holds this lock, also
                 through another object, and no other caller can end it. The error is also an
                 `AcquireTimeoutError`. Or the main thread has ended, and no thread can release the
-                lease of this process that blocks a wait without a timeout.
+                lease of this process that blocks a wait without a timeout. Or the caller's
+                transaction keeps a lease that can't serve this request.
             UnavailableError: The server could not be reached before the timeout, or for 30 s
                 without one. To keep waiting, call again, or set `outlast_outage`.
             DeniedError: The server refused the password or a command.
@@ -157,6 +160,17 @@ class Lock(LockBase[Lease]):
 
     async def _acquire(self, limit: float | None, caller_id: CallerId | None) -> Lease:
         """Implements `acquire`. With a `caller_id`, it also begins a scope for that caller."""
+        if not (_kept.finders and (transactions := _kept.find_open())):
+            return await self._acquire_new(limit, caller_id)
+        if (lease := _kept.lend(transactions, self)) is not None:
+            if caller_id is not None:
+                begin_scope(lease, caller_id)
+            return lease
+        with _kept.waiting(transactions, self, limit) as limit_inside:
+            return await self._acquire_new(limit_inside, caller_id)
+
+    async def _acquire_new(self, limit: float | None, caller_id: CallerId | None) -> Lease:
+        """Like `_acquire`, but never returns the lease of a transaction."""
         if (
             self._options.linger is not None
             and (lease := self._take_lingering(caller_id)) is not None
@@ -196,10 +210,16 @@ class Lock(LockBase[Lease]):
             ClosedError: The client was closed.
             BackendError: The server responded with an error.
         """
-        native = await run_operation(
-            self._native.begin_try_acquire, optional_seconds(within, "within")
-        )
+        limit = optional_seconds(within, "within")
+        if _kept.finders and (lease := _kept.lend(_kept.find_open(), self)) is not None:
+            return lease
+        native = await run_operation(self._native.begin_try_acquire, limit)
         return None if native is None else self._wrap_lease(native, None)
+
+    def _reuse_lease(self, kept: LeaseBase) -> Lease:
+        lease = super()._reuse_lease(kept)
+        lease._on_loss = self._on_loss
+        return lease
 
     def _wrap_lease(self, native: _native.Lease, caller_id: CallerId | None) -> Lease:
         lease = Lease(native, self)

@@ -17,6 +17,7 @@ from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes._commits import CommitGuard
 from fencelock._scopes._entries import Entries, FrameInfo, find_with_frame
 from fencelock._scopes._tracking import CallerId, begin_set_scope, current_caller
+from fencelock._transactions import _kept
 from fencelock.aio import lease as _lease
 from fencelock.aio._cancel_on_loss import CancelOnLoss, cancel_on_loss, cancels_on_loss
 from fencelock.aio._entering import Entering
@@ -60,7 +61,8 @@ class Leases(LeasesBase[Lease]):
         """
         self._set.note_end()
         try:
-            await run_operation(self._set._native.begin_release)
+            if (rest := _kept.keep_members(self._set)) is not None:
+                await run_operation(rest._native.begin_release)
         finally:
             self._set.keep_lost_until_notified()
 
@@ -133,7 +135,8 @@ class Leases(LeasesBase[Lease]):
         """Releases the leases at the end of a block that raised `exc`, and reports a loss."""
         self._set.note_end()
         try:
-            await run_uncancellable(self._set._native.begin_leave, _lease.RELEASE_LIMIT)
+            if (rest := _kept.keep_members(self._set)) is not None:
+                await run_uncancellable(rest._native.begin_leave, _lease.RELEASE_LIMIT)
         except LockLostError as loss:
             if cancelled_by_loss:
                 raise loss from exc
@@ -185,6 +188,12 @@ class Locks(LocksBase[Lock]):
         return Entering(self._acquire(timeout_seconds(timeout)))
 
     async def _acquire(self, limit: float | None) -> Leases:
+        if _kept.finders:
+            with _kept.lending(self._locks) as lent:
+                if lent:
+                    rest = self._not_lent(lent)
+                    others = await Locks(rest)._acquire(limit) if rest else ()
+                    return Leases(self._in_order(lent, others))
         if limit != 0:
             self._check_not_nested(has_timeout=True)
         return Leases(self._all_leases(await self._first._acquire(limit, None)))
@@ -198,6 +207,14 @@ class Locks(LocksBase[Lock]):
         Raises:
             FencelockError: The same errors as `Lock.try_acquire`.
         """
+        if _kept.finders:
+            with _kept.lending(self._locks) as lent:
+                if lent:
+                    rest = self._not_lent(lent)
+                    if (others := await Locks(rest).try_acquire() if rest else ()) is not None:
+                        return Leases(self._in_order(lent, others))
+                    _kept.give_back(lent.values())
+                    return None
         first = await self._first.try_acquire()
         return None if first is None else Leases(self._all_leases(first))
 
@@ -253,7 +270,7 @@ class Election:
     def __init__(self, client: Client, lock: Lock) -> None:
         """Not for direct use: call `Client.election`."""
         self._client = client
-        self._lock = lock
+        self._lock = lock._for_campaign()
 
     def campaign(self, timeout: Duration | None = None) -> Entering[Lease]:
         """Waits until this candidate leads. Await the call, or use it in `async with`.
@@ -301,7 +318,7 @@ async def run_once(lock: Lock, job: Job, timeout: Duration | None) -> bool:
     """Runs a job under its lock, unless it is already done. Returns whether the job ran here."""
     check_callback(job, "the job", allow="a coroutine function")
     lease = await lock.acquire(timeout)
-    if lease._native.is_done:
+    if _kept.is_job_done(lease):
         # This lease may not hold the lock, so it can't be entered. A failed release is retried.
         with suppress(FencelockError):
             await lease.release()
@@ -318,6 +335,8 @@ async def run_if_due(lock: Lock, job: Job) -> bool:
     if lease is None:
         return False
     async with lease:
+        if _kept.is_job_done(lease):
+            return False
         await _run_job(job, lease, is_periodic=True)
     return True
 
@@ -331,4 +350,5 @@ async def _run_job(job: Job, lease: Lease, *, is_periodic: bool = False) -> None
     refuse_deferred_work(job, result)
     if is_periodic:
         refuse_unstarted_generator(result)
-    await run_operation(lease._native.begin_mark_done)
+    if not _kept.postpone_mark(lease):
+        await run_operation(lease._native.begin_mark_done)

@@ -6,6 +6,7 @@ celery-singleton and celery-once.
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 import hashlib
 import importlib
@@ -26,6 +27,7 @@ from fencelock._arguments._names import NameFormatter
 from fencelock._arguments._options import (
     DEFAULT_TTL,
     Duration,
+    check_until_commit,
     deferred_kind,
     timeout_seconds,
     to_seconds,
@@ -33,8 +35,7 @@ from fencelock._arguments._options import (
 from fencelock._arguments._signatures import read_signature
 from fencelock._process import _events
 from fencelock._redis._clients import NO_TLS
-from fencelock._scopes._calls import call_transaction, check_until_commit, finish_call
-from fencelock._scopes._commits import CommitGuard, open_transaction
+from fencelock._scopes._commits import CommitGuard
 from fencelock.celery._run import GuardedRun, count_calls
 from fencelock.client import Client
 from fencelock.errors import (
@@ -78,8 +79,8 @@ class LockedTask(celery.Task):  # type: ignore[misc]
             Default: no limit.
         lock_ttl: How many seconds a killed worker blocks others. Default 10, on Kubernetes 30.
         lock_client: The client to use. Default: the process's client for `FENCELOCK_URL`.
-        until_commit: Whether the lock lasts until an open transaction of Django ends, as in
-            `Client.locked`. A direct call or an eager task can be inside one. Default None.
+        until_commit: Whether the lock lasts until an open database transaction ends, as in
+            `Client.lock`. A direct call or an eager task can be inside one. Default True.
 
     Retries and other task classes:
         - **After a retry or a redelivery**, an earlier run with the same task id might still hold
@@ -106,7 +107,7 @@ class LockedTask(celery.Task):  # type: ignore[misc]
     lock_timeout: Duration | None = None
     lock_ttl: Duration = DEFAULT_TTL
     lock_client: Client | None = None
-    until_commit: bool | None = None
+    until_commit: bool | None = True
 
     _rejected_options: Sequence[str] = ("once", "lock_expiry", "raise_on_duplicate")
 
@@ -142,7 +143,6 @@ class LockedTask(celery.Task):  # type: ignore[misc]
 
         Raises:
             InvalidArgumentError: An option can't be used.
-            UnsupportedError: `until_commit` is True, and `run` is no plain function.
         """
         super().__init__(*args, **kwargs)
         self._check_options()
@@ -155,7 +155,7 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         to_seconds(self.lock_countdown, "lock_countdown")
         to_seconds(self.lock_ttl, "lock_ttl")
         timeout_seconds(self.lock_timeout)
-        check_until_commit(self.until_commit, is_async=deferred_kind(self.run) is not None)
+        check_until_commit(self.until_commit)
         if self.when_locked not in ("skip", "retry", "wait"):
             self._reject(f'when_locked is {self.when_locked!r}; give "skip", "retry" or "wait"')
         if self.lock_client is not None and not isinstance(self.lock_client, Client):
@@ -202,7 +202,9 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         name = self._lock_name_for(args, kwargs)
         client = self.lock_client or self._default_client()
         label = str(self.request.id or "").encode()[:128].decode(errors="ignore")
-        return client.lock(name, ttl=self.lock_ttl, label=label)
+        return client.lock(
+            name, ttl=self.lock_ttl, label=label, until_commit=self.until_commit is not False
+        )
 
     def _lock_name_for(self, args: Sequence[object], kwargs: Mapping[str, object]) -> str:
         bound = self._parameters.bind(*args, **kwargs)
@@ -240,43 +242,6 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         """Whether the task is called from inside itself. `self.request` is then the outer one."""
         return any(task is self for task, _ in _leases.get())
 
-    def apply_async(
-        self,
-        args: Sequence[object] | None = None,
-        kwargs: Mapping[str, object] | None = None,
-        *more: object,
-        **options: object,
-    ) -> Any:  # noqa: ANN401
-        """Queues the task. Logs a warning if the sender's transaction has the task's lock."""
-        may_time_out = self.when_locked == "wait" and self.lock_timeout is not None
-        if (self.when_locked == "skip" or may_time_out) and not self.app.conf.task_always_eager:
-            self._warn_if_sender_has_lock(args or (), kwargs or {})
-        return super().apply_async(args, kwargs, *more, **options)
-
-    def _warn_if_sender_has_lock(
-        self, args: Sequence[object], kwargs: Mapping[str, object]
-    ) -> None:
-        if (transaction := open_transaction()) is None:
-            return
-        try:
-            # Avoid the default `lock_for`, as only workers need a server for the task.
-            if type(self).lock_for is LockedTask.lock_for:
-                name = self._lock_name_for(args, kwargs)
-            else:
-                name = self.lock_for(args, kwargs).name
-        except Exception:
-            # A name may need the worker's settings. If it fails there too, the worker reports that.
-            return
-        if transaction.has_lock(name):
-            _events.logger.warning(
-                "task %s may not run, as it is queued while the sender's transaction has its lock "
-                "%r; queue it after the last commit (delay_on_commit), and if it must run even "
-                'when another caller has the lock, set when_locked="retry"',
-                self.name,
-                name,
-                extra=_events.log_extra(name),
-            )
-
     def delay_on_commit(self, *args: object, **kwargs: object) -> Any:  # noqa: ANN401
         """Calls `delay` after Django's commit, like the `DjangoTask` that `base=` replaces."""
         if inherited := getattr(super(), "delay_on_commit", None):
@@ -302,23 +267,21 @@ class LockedTask(celery.Task):  # type: ignore[misc]
             self._check_options()
         if not self._takes_lock():
             return self._guarded_run.let_through(body, args, kwargs)
-        until_commit = self.until_commit
         try:
             lock = self.lock_for(args, kwargs)
-            if (transaction := call_transaction(lock.name, until_commit)) is None:
-                lease = self._acquire(lock)
-            else:
-                lease = transaction.take(lock, self._acquire, until_commit)
+            if self.until_commit is False and lock.until_commit:
+                # The option also covers the lock of a subclass's `lock_for`.
+                lock = lock._with_native(lock._native)
+                lock._options = dataclasses.replace(lock._options, until_commit=False)
+            lease = self._acquire(lock)
         except FencelockError as error:
             return self._guarded_run.raise_inside(error, args, kwargs)
         if lease is None:
             return None
         outer, finished = _leases.set(((self, lease), *_leases.get())), False
         try:
-            scope = lease if transaction is None else transaction.scope(lease, until_commit)
-            with scope, CommitGuard(lease, until_commit):
+            with lease, CommitGuard(lease):
                 result = self._guarded_run.let_through(body, args, kwargs)
-                finish_call(lease, result, until_commit)
                 finished = True
         except LockLostError:
             # Don't fail a finished task, as it might then be run again. The loss is already logged.

@@ -1,0 +1,51 @@
+"""Runs the garbage collector while a transaction keeps locks for long.
+
+An abandoned session or connection frees its locks when it is collected. It is part of a reference
+cycle, which an idle process would never collect, while its leases are renewed.
+"""
+
+from __future__ import annotations
+
+import gc
+from contextlib import suppress
+from typing import Final, NoReturn
+
+from fencelock import _native
+from fencelock._process import _greenlets
+
+LOOK_INTERVAL: Final = 5.0
+"""The seconds between two looks at the transactions that keep locks."""
+
+_looks: dict[int, list[int]] = {}
+"""For the id of each transaction that keeps locks, how many looks have found it."""
+
+_started_generation: int | None = None
+
+
+def watch(transaction: object) -> None:
+    """Notes that a transaction keeps locks, until `forget`."""
+    global _started_generation
+    if _started_generation != _native.fork_generation():
+        _started_generation = _native.fork_generation()
+        _looks.clear()
+        # If the system has no thread to spare, Python's own collections remain.
+        with suppress(RuntimeError):
+            _greenlets.start_daemon(_collect_for_old_transactions, "fencelock-transactions")
+    _looks.setdefault(id(transaction), [0])
+
+
+def forget(transaction: object) -> None:
+    """Notes the end of a transaction."""
+    _looks.pop(id(transaction), None)
+
+
+def _collect_for_old_transactions() -> NoReturn:
+    while True:
+        _greenlets.sleep_in_background(LOOK_INTERVAL)
+        is_due = False
+        for looks in _looks.copy().values():
+            looks[0] += 1
+            # A collection is slow, so a transaction causes one only each time that its age doubles.
+            is_due |= looks[0] > 1 and looks[0].bit_count() == 1
+        if is_due:
+            gc.collect()

@@ -1,0 +1,165 @@
+"""Reports the transactions of Django. Importing this module installs the hooks.
+
+Django has no signals for transactions, so this module wraps methods of its connections.
+"""
+
+# Django comes without types.
+# mypy: disable-error-code="import-untyped"
+# ruff: noqa: ANN401
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable
+from typing import Any
+
+import django
+from django.conf import settings
+from django.db import DatabaseError, connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.utils import CursorWrapper
+
+from fencelock import _native
+from fencelock._scopes._commits import before_commit, note_transaction
+from fencelock._transactions._kept import PendingJob, Transaction, finders
+from fencelock._transactions._statements import is_write
+
+_ATTRIBUTE = "_fencelock_transaction"
+"""The attribute of a connection that has its `_DjangoTransaction`."""
+
+
+class _DjangoTransaction(Transaction):
+    """The outermost `atomic` block of a connection, or its work until a manual commit."""
+
+    def __init__(self, connection: Any) -> None:
+        super().__init__()
+        self._connection = connection
+        # `on_commit` refuses these jobs, which have run outside `atomic` with autocommit off.
+        self._manual_jobs: list[PendingJob] = []
+
+    def add_job(self, job: PendingJob) -> None:
+        if self._connection.in_atomic_block:
+            self._connection.on_commit(job)
+        else:
+            self._manual_jobs.append(job)
+
+    def pending_jobs(self) -> list[PendingJob]:
+        hooks = (entry[1] for entry in self._connection.run_on_commit)
+        return self._manual_jobs + [hook for hook in hooks if type(hook) is PendingJob]
+
+
+def _transaction_of(connection: Any) -> _DjangoTransaction:
+    transaction: _DjangoTransaction | None = vars(connection).get(_ATTRIBUTE)
+    if transaction is None:
+        transaction = vars(connection)[_ATTRIBUTE] = _DjangoTransaction(connection)
+    return transaction
+
+
+def _is_in_transaction(connection: Any) -> bool:
+    """Whether a connection has a transaction that this process may commit. A test's never does."""
+    if not (connection.in_atomic_block or _ATTRIBUTE in vars(connection)):
+        return False
+    generation = _native.fork_generation()
+    return (
+        not connection.closed_in_transaction
+        and vars(connection).get("_fencelock_generation", generation) == generation
+        and not any(getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
+    )
+
+
+def _find_open() -> list[Transaction]:
+    known = connections.all(initialized_only=True) if settings.configured else ()
+    return [_transaction_of(connection) for connection in known if _is_in_transaction(connection)]
+
+
+def _check(connection: Any) -> None:
+    try:
+        if (transaction := vars(connection).get(_ATTRIBUTE)) is not None:
+            transaction.check()
+        before_commit(connection)
+    except BaseException:
+        # `atomic` rolls back only after a `DatabaseError`.
+        connection.rollback()
+        raise
+
+
+def _end(connection: Any, *, has_committed: bool) -> None:
+    note_transaction(connection, is_open=False)
+    if (transaction := vars(connection).pop(_ATTRIBUTE, None)) is None:
+        return
+    try:
+        transaction.end(has_committed=has_committed)
+    finally:
+        # The hooks of jobs have run ahead of the program's, while their locks were held.
+        hooks = connection.run_on_commit
+        hooks[:] = [entry for entry in hooks if type(entry[1]) is not PendingJob]
+
+
+def _commit(method: Any, connection: Any) -> None:
+    connection.validate_thread_sharing()
+    connection.validate_no_atomic_block()
+    _check(connection)
+    try:
+        method(connection)
+    except DatabaseError:
+        # The transaction may still be open, as on a busy SQLite. It ends with the rollback that
+        # `atomic` or the program sends next.
+        raise
+    except BaseException:
+        _end(connection, has_committed=False)
+        raise
+    _end(connection, has_committed=True)
+
+
+def _rollback(method: Any, connection: Any) -> None:
+    connection.validate_no_atomic_block()
+    _close(method, connection)
+
+
+def _close(method: Any, connection: Any) -> None:
+    connection.validate_thread_sharing()
+    try:
+        method(connection)
+    finally:
+        _end(connection, has_committed=False)
+
+
+def _set_autocommit(
+    method: Any, connection: Any, autocommit: bool, *args: Any, **kwargs: Any
+) -> None:
+    # With SQLite and MySQL, turning autocommit on commits an open transaction.
+    is_commit = autocommit and _ATTRIBUTE in vars(connection) and not connection.in_atomic_block
+    if is_commit:
+        _check(connection)
+    method(connection, autocommit, *args, **kwargs)
+    if is_commit:
+        _end(connection, has_committed=True)
+    connection._fencelock_generation = _native.fork_generation()
+    note_transaction(connection, is_open=not connection.autocommit)
+
+
+def _execute(method: Any, cursor: Any, sql: object, *args: Any, **kwargs: Any) -> Any:
+    # With autocommit off, a connection is always in a transaction. So that an idle one keeps no
+    # locks, it counts only after a write.
+    connection = cursor.db
+    is_manual = not (connection.in_atomic_block and connection.commit_on_exit)
+    if is_manual and not connection.autocommit and is_write(sql):
+        _transaction_of(connection)
+    return method(cursor, sql, *args, **kwargs)
+
+
+def _wrap(owner: type, name: str, hook: Callable[..., Any]) -> None:
+    """Replaces a method by `hook`, which gets the original first."""
+    method = getattr(owner, name)
+    wrapper = functools.wraps(method)(lambda *args, **kwargs: hook(method, *args, **kwargs))
+    setattr(owner, name, wrapper)
+
+
+_wrap(BaseDatabaseWrapper, "commit", _commit)
+_wrap(BaseDatabaseWrapper, "rollback", _rollback)
+_wrap(BaseDatabaseWrapper, "close", _close)
+_wrap(BaseDatabaseWrapper, "set_autocommit", _set_autocommit)
+# Older versions can't tell the transaction of a test from that of a program.
+if django.VERSION >= (4, 1):
+    _wrap(CursorWrapper, "_execute_with_wrappers", _execute)
+    finders.append(_find_open)

@@ -1,0 +1,65 @@
+"""Attaches the hooks of Django and SQLAlchemy as soon as the program has imported them.
+
+The first lock would be too late: a write before it already makes its transaction count.
+"""
+
+from __future__ import annotations
+
+import importlib
+import sys
+from collections.abc import Sequence
+from importlib.machinery import ModuleSpec
+from types import ModuleType
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    # PyInstaller packs only the modules that an import statement names.
+    from fencelock._transactions import _django, _sqlalchemy, _sqlalchemy_orm  # noqa: F401
+
+_HOOKS: Final = {
+    "django.db.backends.base.base": "fencelock._transactions._django",
+    "sqlalchemy": "fencelock._transactions._sqlalchemy",
+    "sqlalchemy.orm": "fencelock._transactions._sqlalchemy_orm",
+}
+"""For each module of a framework, the module whose import installs its hooks."""
+
+
+class _HookingLoader:
+    """Runs a framework's own loader, and then installs the hooks."""
+
+    def __init__(self, loader: Any) -> None:  # noqa: ANN401
+        self._loader = loader
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self._loader, name)
+
+    def exec_module(self, module: ModuleType) -> None:
+        if module.__spec__ is not None:
+            module.__loader__ = module.__spec__.loader = self._loader
+        self._loader.exec_module(module)
+        importlib.import_module(_HOOKS[module.__name__])
+
+
+class _ImportWatcher:
+    """A finder for `sys.meta_path`. It leaves the search itself to the finders behind it."""
+
+    def find_spec(
+        self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
+    ) -> ModuleSpec | None:
+        if name not in _HOOKS:
+            return None
+        for finder in sys.meta_path[sys.meta_path.index(self) + 1 :]:
+            if hasattr(finder, "find_spec") and (spec := finder.find_spec(name, path, target)):
+                if hasattr(spec.loader, "exec_module"):
+                    spec.loader = _HookingLoader(spec.loader)  # type: ignore[assignment]
+                return spec
+        return None
+
+
+def attach() -> None:
+    """Installs the hooks of the imported frameworks now, and of the others at their import."""
+    sys.meta_path.insert(0, _ImportWatcher())
+    for framework, hooks in _HOOKS.items():
+        # A documentation tool may have put a mock there.
+        if isinstance(sys.modules.get(framework), ModuleType):
+            importlib.import_module(hooks)

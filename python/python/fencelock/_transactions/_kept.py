@@ -1,0 +1,286 @@
+"""Where frameworks and locks meet. The engine's `Transaction` has the rules.
+
+A framework adds a function to `finders`, and calls `Transaction.check` before a commit and
+`Transaction.end` after a commit or rollback. Locks call the functions of this module, but only if
+`finders` is not empty.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+
+from fencelock import _native
+from fencelock._api._sets import HeldSet
+from fencelock._process import _events, _greenlets
+from fencelock._scopes._tracking import end_scope
+from fencelock._transactions import _abandoned
+from fencelock.errors import (
+    AcquireTimeoutError,
+    FencelockError,
+    LockLostError,
+    NotHeldError,
+    WouldDeadlockError,
+)
+
+if TYPE_CHECKING:
+    from fencelock._api._base import ClientBase, LeaseBase, LockBase
+
+LeaseT = TypeVar("LeaseT", bound="LeaseBase")
+
+Wait: TypeAlias = Callable[[Callable[[], Any], Callable[..., Any]], Any]
+"""Runs an engine operation to its end, given its blocking call and its `begin_` call."""
+
+finders: list[Callable[[], Iterable[Transaction]]] = []
+"""For each imported framework, a function that returns the transactions that the caller is in."""
+
+
+class PendingJob:
+    """A finished job, which is done once each transaction around it has committed."""
+
+    __slots__ = ("commits_left", "lease")
+
+    def __init__(self, lease: LeaseBase, commits_left: int) -> None:
+        self.lease = lease._native
+        self.commits_left = commits_left
+
+    def __call__(self, wait: Wait = _greenlets.call) -> None:
+        """Counts a commit, and marks the job as done at the last one."""
+        self.commits_left -= 1
+        if self.commits_left:
+            return
+        try:
+            wait(self.lease.mark_done, self.lease.begin_mark_done)
+        except FencelockError as error:
+            _events.logger.warning(
+                "a job has committed, but may run again, as it was not marked as done: %s",
+                error,
+                extra=_events.log_extra(self.lease.name),
+            )
+
+
+class _PostponedClose:
+    """A client's close, which takes effect once each transaction around it has ended."""
+
+    __slots__ = ("client", "ends_left", "grace")
+
+    def __init__(self, client: ClientBase, grace: float, ends_left: int) -> None:
+        self.client = client
+        self.grace = grace
+        self.ends_left = ends_left
+
+    def note_end(self, wait: Wait | None) -> None:
+        self.ends_left -= 1
+        if self.ends_left:
+            return
+        if self.grace or wait is None:
+            self.client._begin_close(self.grace)
+        else:
+            wait(self.client._native.close, self.client._native.begin_close)
+
+
+class Transaction:
+    """One outermost transaction of a framework. Dropping it frees its locks."""
+
+    def __init__(self) -> None:
+        self.native = _native.Transaction()
+        self.closes: list[_PostponedClose] = []
+        self.has_releases = False
+        self.has_ended = False
+
+    def add_job(self, job: PendingJob) -> None:
+        """Registers a job, so that a rollback of the current savepoint drops it."""
+        raise NotImplementedError
+
+    def pending_jobs(self) -> list[PendingJob]:
+        """Returns the jobs that no rollback of a savepoint has dropped."""
+        raise NotImplementedError
+
+    def check(self, wait: Wait = _greenlets.call) -> None:
+        """Raises `LockLostError` if the transaction must not commit."""
+        if self.has_releases:
+            wait(self.native.check, self.native.begin_check)
+
+    def end(self, wait: Wait = _greenlets.call, *, has_committed: bool) -> None:
+        """Marks the committed jobs as done, releases the locks, and runs the postponed closes."""
+        if self.has_ended:
+            return
+        self.has_ended = True
+        try:
+            for job in self.pending_jobs() if has_committed else ():
+                job(wait)
+        finally:
+            _abandoned.forget(self)
+            try:
+                _release(self.native.end(), wait)
+            finally:
+                self._run_closes(wait)
+
+    def _run_closes(self, wait: Wait | None) -> None:
+        while self.closes:
+            self.closes.pop().note_end(wait)
+
+    def __del__(self, forget: Callable[[object], None] = _abandoned.forget) -> None:
+        # `forget` is a default value, as the interpreter's exit may have cleared the modules.
+        forget(self)
+        del self.native
+        self._run_closes(None)
+
+
+def _release(leases: list[LeaseBase], wait: Wait) -> None:
+    """Releases the leases of an ended transaction. The commit decides, so this raises no error."""
+    if not leases:
+        return
+    held = HeldSet(leases)
+    try:
+        if warnings := wait(partial(held._native.release, False), held._native.begin_release):
+            _events.log_now(warnings)
+    except LockLostError:
+        # The engine has logged the loss.
+        held.keep_lost_until_notified()
+    except FencelockError as error:
+        extra = _events.log_extra(error.lock)
+        _events.logger.debug("a transaction's release failed: %s", error, extra=extra)
+
+
+def find_open() -> list[Transaction]:
+    """Returns the transactions that the caller is in."""
+    return [transaction for find in finders for transaction in find()]
+
+
+def _natives(transactions: list[Transaction]) -> list[_native.Transaction]:
+    return [transaction.native for transaction in transactions]
+
+
+def keep(lease: LeaseBase, transactions: list[Transaction] | None = None) -> bool:
+    """Takes the place of a release. Returns whether the lease stays held for a transaction.
+
+    Raises:
+        NotHeldError: The lease is kept, and the program has released it before.
+    """
+    if not (lease._lock._options.until_commit or lease._was_kept):
+        return False
+    if transactions is None:
+        transactions = find_open()
+    if not (transactions or lease._was_kept):
+        return False
+    for transaction in transactions:
+        if not transaction.has_releases:
+            transaction.has_releases = True
+            _abandoned.watch(transaction)
+    if not _native.Transaction.keep(_natives(transactions), lease._native, lease):
+        return False
+    lease._was_kept = True
+    end_scope(lease)
+    return True
+
+
+def keep_members(held: HeldSet) -> HeldSet | None:
+    """Like `keep`, for a set. Returns the set of the other leases; None if none is left.
+
+    Raises:
+        NotHeldError: The program has released all leases before.
+    """
+    if not finders:
+        return held
+    transactions = find_open()
+    rest, has_kept = [], False
+    for lease in held.leases:
+        # After the set's first release, a lease that is still held may be lent to other code.
+        if held.was_kept and lease.is_held():
+            continue
+        with suppress(NotHeldError):
+            if keep(lease, transactions):
+                has_kept = True
+            else:
+                rest.append(lease)
+    if len(rest) == len(held.leases):
+        return held
+    held.was_kept = True
+    if any(lease.is_held() or lease.lost_reason() for lease in rest):
+        return HeldSet(rest)
+    if has_kept:
+        return None
+    name = held.leases[0].name
+    raise NotHeldError(f"lock {name!r}: its set was released before; release once", lock=name)
+
+
+def lend(transactions: list[Transaction], lock: LockBase[LeaseT]) -> LeaseT | None:
+    """Returns the kept lease that takes the place of an acquire of `lock`, if there is one.
+
+    Raises:
+        WouldDeadlockError: The kept lease can't serve this request.
+        LockLostError: The kept lease has ended.
+    """
+    if lock._others:
+        # The set has asked for each of its locks, by `lending`.
+        return None
+    kept = _native.Transaction.lend(_natives(transactions), lock._native)
+    return None if kept is None else lock._reuse_lease(kept)
+
+
+@contextmanager
+def lending(locks: Sequence[LockBase[LeaseT]]) -> Iterator[dict[int, LeaseT]]:
+    """Lends the kept leases of a set, by their locks' positions. An error gives them back."""
+    lent: dict[int, LeaseT] = {}
+    transactions = find_open()
+    try:
+        for index, lock in enumerate(locks if transactions else ()):
+            if (lease := lend(transactions, lock)) is not None:
+                lent[index] = lease
+        yield lent
+    except BaseException:
+        give_back(lent.values())
+        raise
+
+
+def give_back(lent: Iterable[LeaseBase]) -> None:
+    """Returns lent leases that have not reached the program to their transactions."""
+    for lease in lent:
+        if not keep(lease, []):
+            lease._native.give_back()
+
+
+@contextmanager
+def waiting(
+    transactions: list[Transaction], lock: LockBase[Any], limit: float | None
+) -> Iterator[float | None]:
+    """Surrounds a wait inside transactions: gives its timeout, and explains that when it ends."""
+    if limit is None:
+        locks = (one for one in (lock, *lock._others) if one._options.until_commit)
+        limit = next(filter(None, (one._native.timeout_in_transaction for one in locks)), None)
+    try:
+        yield limit
+    except AcquireTimeoutError as error:
+        if not isinstance(error, WouldDeadlockError):
+            error.args = (f"{error}{_native.Transaction.timeout_note(_natives(transactions))}",)
+        raise
+
+
+def postpone_mark(lease: LeaseBase) -> bool:
+    """Leaves marking a finished job as done to the caller's transactions. False if it has none."""
+    transactions = find_open() if lease._lock._options.until_commit else []
+    lease._job = job = PendingJob(lease, len(transactions))
+    for transaction in transactions:
+        transaction.add_job(job)
+    return bool(transactions)
+
+
+def is_job_done(lease: LeaseBase) -> bool:
+    """Whether the job of this lease is done, or will be when the caller's transactions commit."""
+    if (job := lease._job) is None:
+        return lease._native.is_done
+    return job.commits_left == sum(job in one.pending_jobs() for one in find_open())
+
+
+def postpone_close(client: ClientBase, grace: float) -> bool:
+    """Leaves a close to the end of the caller's transactions, if it could fail their commits."""
+    transactions = find_open()
+    if not (transactions and client._native.has_leases()):
+        return False
+    close = _PostponedClose(client, grace, len(transactions))
+    for transaction in transactions:
+        transaction.closes.append(close)
+    return True

@@ -1,0 +1,208 @@
+"""Reports the transactions of SQLAlchemy's connections. Importing this module installs the hooks.
+
+Any read begins a transaction, so one counts only after a write. A caller is inside the transactions
+that it has used. `_sqlalchemy_orm` adds those of sessions.
+"""
+
+# ruff: noqa: ANN401
+
+from __future__ import annotations
+
+import functools
+import sys
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
+from typing import Any, Final
+from weakref import WeakKeyDictionary, ref
+
+from sqlalchemy import event
+from sqlalchemy.engine import Connection, Engine, RootTransaction
+from sqlalchemy.util import await_only
+
+from fencelock import _native
+from fencelock._process import _greenlets
+from fencelock._scopes._commits import before_commit, note_transaction
+from fencelock._scopes._tracking import current_caller
+from fencelock._transactions._kept import PendingJob, Transaction, finders
+from fencelock._transactions._statements import is_write
+
+TEST_OPTION: Final = "fencelock_test_transaction"
+"""The execution option of a connection whose transaction surrounds a test, and so never counts."""
+
+by_root: WeakKeyDictionary[object, AlchemyTransaction] = WeakKeyDictionary()
+"""Our record of each outermost transaction of a connection or session, which is dropped with it.
+
+A connection that a session has opened shares the session's record.
+"""
+
+_used: ContextVar[tuple[tuple[object, ref[AlchemyTransaction]], ...]] = ContextVar(
+    "fencelock.sqlalchemy", default=()
+)
+"""The transactions that the current context has used, each with its caller.
+
+The context tells apart the requests that a pool's thread serves. The caller tells a task or thread
+from the one whose context it has inherited.
+"""
+
+
+class AlchemyTransaction(Transaction):
+    """The outermost transaction of a connection. A subclass stands for that of a session.
+
+    Attributes:
+        has_write: Whether the transaction counts.
+        sessions: The transactions of the sessions that have joined this connection's transaction.
+    """
+
+    def __init__(self, root: Any) -> None:
+        super().__init__()
+        self.root = ref(root)
+        self.has_write = False
+        self.sessions: list[AlchemyTransaction] = []
+        self._jobs: list[tuple[PendingJob, list[object]]] = []
+
+    def find_counting(self) -> Iterator[AlchemyTransaction]:
+        """Yields the transactions that keep the locks of this one's users."""
+        if self.has_write:
+            yield self
+
+    def open_savepoints(self) -> Iterator[object]:
+        """Yields what `drop_jobs` would get for each open savepoint."""
+        root = self.root()
+        savepoint = None if root is None else root.connection.get_nested_transaction()
+        while savepoint is not None:
+            yield savepoint._savepoint
+            savepoint = savepoint._previous_nested
+
+    def add_job(self, job: PendingJob) -> None:
+        self._jobs.append((job, list(self.open_savepoints())))
+
+    def pending_jobs(self) -> list[PendingJob]:
+        return [job for job, _ in self._jobs]
+
+    def drop_jobs(self, savepoint: object) -> None:
+        """Forgets the jobs that have run inside a savepoint that is rolled back."""
+        self._jobs = [entry for entry in self._jobs if savepoint not in entry[1]]
+
+
+def _caller() -> object:
+    """Identifies the thread and task. Greenlets need no id, as each begins with a new context."""
+    return _native.fork_generation(), *current_caller()[:2]
+
+
+def _is_open(transaction: AlchemyTransaction | None) -> bool:
+    return transaction is not None and not transaction.has_ended
+
+
+def note_use(transaction: AlchemyTransaction) -> None:
+    """Records that the caller is inside a transaction."""
+    used, caller = _used.get(), _caller()
+    if (entry := (caller, ref(transaction))) not in used:
+        _used.set((*(old for old in used if _is_open(old[1]())), entry))
+
+
+def _find_open() -> list[AlchemyTransaction]:
+    found: dict[AlchemyTransaction, None] = {}
+    for user, weak in _used.get():
+        if (used := weak()) is not None and not used.has_ended and user == _caller():
+            found.update(dict.fromkeys(used.find_counting()))
+    return list(found)
+
+
+def wait(block: Callable[[], Any], begin: Callable[..., Any]) -> Any:
+    """Runs an engine operation in a hook. Under SQLAlchemy's asyncio, the event loop goes on."""
+    greenlet = sys.modules.get("greenlet")
+    if greenlet is None or type(greenlet.getcurrent()).__name__ != "_AsyncIoGreenlet":
+        return _greenlets.call(block, begin)
+    from fencelock.aio._port import run_operation
+
+    return await_only(run_operation(begin))
+
+
+def transaction_of(connection: Connection) -> AlchemyTransaction | None:
+    """Returns the record of a connection's open transaction; None if it has none."""
+    if (root := connection.get_transaction()) is None:
+        return None
+    if (transaction := by_root.get(root)) is None:
+        transaction = by_root[root] = AlchemyTransaction(root)
+    return transaction
+
+
+def can_count(connection: Connection) -> bool:
+    """Whether a connection's writes await a real commit."""
+    is_test = connection.get_execution_options().get(TEST_OPTION)
+    return not is_test and not connection._is_autocommit_isolation()
+
+
+@event.listens_for(Engine, "begin")
+def _note_begin(connection: Connection) -> None:
+    note_transaction(connection, is_open=True)
+
+
+@event.listens_for(Engine, "before_cursor_execute")
+def _note_statement(connection: Connection, _cursor: object, sql: str, *_details: object) -> None:
+    if (transaction := transaction_of(connection)) is None:
+        return
+    for one in (transaction, *transaction.sessions):
+        note_use(one)
+        if not one.has_write and is_write(sql):
+            # A session that has joined the transaction of a test still counts until its commit.
+            is_joined = one is not transaction and not connection._is_autocommit_isolation()
+            one.has_write = is_joined or can_count(connection)
+
+
+@event.listens_for(Engine, "rollback_savepoint")
+def _drop_jobs(connection: Connection, name: str, *_details: object) -> None:
+    if (transaction := transaction_of(connection)) is not None:
+        transaction.drop_jobs(name)
+
+
+@event.listens_for(Engine, "prepare_twophase")
+def _check(connection: Connection, *_details: object) -> None:
+    if (transaction := transaction_of(connection)) is not None:
+        for one in (transaction, *transaction.sessions):
+            one.check(wait)
+    before_commit(connection)
+
+
+@event.listens_for(Engine, "commit")
+def _check_commit(connection: Connection) -> None:
+    try:
+        _check(connection)
+    except BaseException:
+        # After a failed commit, SQLAlchemy assumes that the database has ended the transaction.
+        connection.dialect.do_rollback(connection.connection)
+        raise
+
+
+@event.listens_for(Engine, "commit_twophase")
+def _check_unprepared_commit(connection: Connection, xid: object, is_prepared: bool) -> None:
+    try:
+        if not is_prepared:
+            _check(connection)
+    except BaseException:
+        connection.dialect.do_rollback_twophase(connection, xid, is_prepared)
+        raise
+
+
+def _report_end(name: str, *, is_commit: bool) -> None:
+    """Wraps a method that ends a connection's transaction, as events come only before that end."""
+    method = getattr(RootTransaction, name)
+
+    @functools.wraps(method)
+    def end(root: RootTransaction, *args: Any, **kwargs: Any) -> None:
+        has_committed = False
+        try:
+            method(root, *args, **kwargs)
+            has_committed = is_commit
+        finally:
+            transaction = by_root.pop(root, None)
+            # A session may have further connections to commit, and reports its own end.
+            if transaction is not None and (transaction.root() is root or not has_committed):
+                transaction.end(wait, has_committed=has_committed)
+
+    setattr(RootTransaction, name, end)
+
+
+_report_end("_do_commit", is_commit=True)
+_report_end("_close_impl", is_commit=False)
+finders.append(_find_open)

@@ -1,0 +1,134 @@
+"""Reports the transactions of SQLAlchemy's sessions. Importing this module installs the hooks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from weakref import ref
+
+from sqlalchemy import event
+from sqlalchemy.engine import Connection
+from sqlalchemy.orm.session import Session, SessionTransaction, _sessions
+
+from fencelock._transactions._sqlalchemy import (
+    AlchemyTransaction,
+    by_root,
+    can_count,
+    note_use,
+    transaction_of,
+    wait,
+)
+
+
+class _SessionTransaction(AlchemyTransaction):
+    """The outermost transaction of a session, which also counts after a pending change.
+
+    Attributes:
+        joined: The transactions of the program's own connections, which may outlast this one.
+    """
+
+    def __init__(self, root: SessionTransaction) -> None:
+        super().__init__(root)
+        self.joined: list[AlchemyTransaction] = []
+
+    def find_counting(self) -> Iterator[AlchemyTransaction]:
+        if (root := self.root()) is None:
+            return
+        session = root.session
+        if not self.has_write:
+            self.has_write = bool(session.new or session.deleted or session.dirty)
+        if not self.has_write:
+            return
+        yield self
+        # Pending changes will be written to the session's connection, and await its commit, too.
+        bind = session.bind
+        if isinstance(bind, Connection) and can_count(bind) and (outer := transaction_of(bind)):
+            outer.has_write = True
+            note_use(outer)
+            yield outer
+
+    def open_savepoints(self) -> Iterator[object]:
+        root = self.root()
+        savepoint = None if root is None else root.session.get_nested_transaction()
+        while savepoint is not None:
+            # The savepoint itself would keep its session from being collected.
+            yield ref(savepoint)
+            savepoint = savepoint.parent
+
+    def leave_connections(self) -> None:
+        """Stops following the statements of the joined connections."""
+        while self.joined:
+            self.joined.pop().sessions.remove(self)
+
+
+def _transaction_of(session: Session) -> _SessionTransaction | None:
+    if (root := session.get_transaction()) is None:
+        return None
+    transaction = by_root.get(root)
+    if not isinstance(transaction, _SessionTransaction):
+        transaction = by_root[root] = _SessionTransaction(root)
+    return transaction
+
+
+@event.listens_for(Session, "after_transaction_create")
+@event.listens_for(Session, "before_attach")
+def _note_use(session: Session, *_details: object) -> None:
+    if (transaction := _transaction_of(session)) is not None:
+        note_use(transaction)
+
+
+@event.listens_for(Session, "after_begin")
+def _note_connection(session: Session, begun: SessionTransaction, connection: Connection) -> None:
+    transaction, root = _transaction_of(session), connection.get_transaction()
+    if begun.parent is not None or transaction is None or root is None:
+        return
+    *_, is_own_connection = begun._connections[connection]
+    if is_own_connection:
+        by_root[root] = transaction
+    elif (outer := transaction_of(connection)) is not None:
+        outer.sessions.append(transaction)
+        transaction.joined.append(outer)
+
+
+@event.listens_for(Session, "before_commit")
+def _check_without_real_commit(session: Session) -> None:
+    """Lets a session that has joined a test's transaction fail as it does at a real commit."""
+    bind, transaction = session.bind, _transaction_of(session)
+    is_in_test = isinstance(bind, Connection) and not can_count(bind)
+    if is_in_test and transaction is not None and not session.in_nested_transaction():
+        transaction.check(wait)
+
+
+@event.listens_for(Session, "after_commit", insert=True)
+def _note_commit(session: Session) -> None:
+    if not session.in_nested_transaction() and (transaction := _transaction_of(session)):
+        transaction.end(wait, has_committed=True)
+
+
+@event.listens_for(Session, "after_rollback", insert=True)
+def _note_rollback(session: Session) -> None:
+    if (transaction := _transaction_of(session)) is None:
+        return
+    if (savepoint := session.get_nested_transaction()) is None:
+        transaction.end(wait, has_committed=False)
+    else:
+        transaction.drop_jobs(ref(savepoint))
+
+
+@event.listens_for(Session, "after_transaction_end", insert=True)
+def _note_end(_session: Session, ended: SessionTransaction) -> None:
+    if isinstance(transaction := by_root.pop(ended, None), _SessionTransaction):
+        transaction.leave_connections()
+        transaction.end(wait, has_committed=False)
+
+
+def _adopt_open_transactions() -> None:
+    """Serves a program that imports fencelock inside a transaction, whose writes nobody saw."""
+    for session in list(_sessions.values()):
+        if (root := session.get_transaction()) and (transaction := _transaction_of(session)):
+            note_use(transaction)
+            for connection in {entry[0] for entry in root._connections.values()}:
+                _note_connection(session, root, connection)
+                transaction.has_write |= can_count(connection)
+
+
+_adopt_open_transactions()

@@ -1,0 +1,26 @@
+"""Tells SQL that only reads from SQL that may write."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+_QUOTED_OR_COMMENT: Final = re.compile(r"""'[^']*'|"[^"]*"|`[^`]*`|--[^\n]*|/\*.*?\*/""", re.DOTALL)
+_FIRST_WORD: Final = re.compile(r"(?:^|;)[\s(]*(\w+)")
+_CHANGE: Final = re.compile(r"\b(?:INSERT|DELETE|MERGE|REPLACE\s+INTO|(?<!FOR )(?<!KEY )UPDATE)\b")
+_READS: Final = frozenset(
+    {"SELECT", "VALUES", "TABLE", "SHOW", "EXPLAIN", "DESCRIBE", "DECLARE", "FETCH", "CLOSE"}
+    | {"SET", "RESET", "PRAGMA", "USE", "BEGIN", "START", "SAVEPOINT", "RELEASE", "ROLLBACK"}
+)
+"""The first words of statements that change no rows."""
+
+
+def is_write(sql: object) -> bool:
+    """Whether `sql` may change rows. An unknown statement may, such as `CALL`."""
+    if not isinstance(sql, str):
+        return True
+    if sql.startswith("SELECT") and ";" not in sql:
+        return False
+    code = " ".join(_QUOTED_OR_COMMENT.sub(" ", sql).upper().split())
+    words = set(_FIRST_WORD.findall(code)) - _READS
+    return bool(_CHANGE.search(code) if words == {"WITH"} else words)
