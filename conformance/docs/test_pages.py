@@ -43,6 +43,10 @@ COMPARED_ONLY = {
     "bindings/jvm/examples/spring/Invoices.java",
     "bindings/jvm/examples/spring/Scheduling.java",
     "bindings/ruby/examples/report_job.rb",
+    # test_rails_examples.rb runs them.
+    "bindings/ruby/examples/rails_checkout.rb",
+    "bindings/ruby/examples/rails_cleanup_job.rb",
+    "bindings/ruby/examples/rails_test.rb",
 }
 FILES = {
     **{name: name for name in marked() if name.startswith("bindings/")},

@@ -84,7 +84,7 @@ WITH_OWN_TEST = ["grants.sql", "job.py", "redis_lock.py", "stuck.sql", "shorten.
 READING_AGAIN = {
     "in_django.py": ("invoice.refresh_from_db()", ""),
     "in_sqlalchemy.py": ("session.expire_all()", ""),
-    "in_rails.rb": ("Invoice.uncached do", "begin"),
+    "in_rails.rb": ("Invoice.find(invoice.id)", "invoice"),
     "rails_model.rb": (".reload", ""),
     "in_prisma.mjs": ("const invoice = await tx.", "await tx."),
     "InHibernate.java": ("entityManager.refresh(invoice);", ""),

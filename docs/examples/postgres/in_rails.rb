@@ -8,13 +8,11 @@ end
 
 locks = Fencelock.connect(ENV.fetch("DATABASE_URL"))
 serve do
-  Invoice.find(17) # as a before_action does
+  invoice = Invoice.find(17) # as a before_action does
   lease = locks.lock("invoice-17").acquire
   begin
     Invoice.transaction do
-      Invoice.uncached do
-        Invoice.find(17).update!(paid: true) # validations and callbacks see the current row
-      end
+      Invoice.find(invoice.id).update!(paid: true) # the acquire has cleared the query cache, so this reads the current row
       Invoice.connection.execute(Invoice.sanitize_sql(["SELECT fencelock.check(?, ?)", lease.name, lease.fence]))
     end
   ensure

@@ -219,6 +219,11 @@ _LANGUAGES = [
     *(ruby(file) for file in ("measurements", "handover", "job_lock", "leases", "safety")),
     *(ruby(file, "newer-gems") for file in (*RUBY_NEWER, "advisory_rollout")),
     ruby("job_transactions", "newer-rails newer-gems"),
+    *(
+        ruby(file, gems)
+        for file in ("transactions", "transaction_programs", "rails_examples")
+        for gems in ("", "newer-rails newer-gems")
+    ),
     # The gem has other code for redis-rb 4, which Debian has.
     ruby("redis_clients", name="ruby-redis-4", tests="--exclude '/cluster|sentinels/'"),
     ruby("fenced", name="ruby-fenced-redis-4", tests="--exclude '/cluster|large/'"),

@@ -41,7 +41,7 @@ module Fencelock
       recovery_pause: pause_millis(recovery_pause), credential_source: credentials&.handle,
       **options.except(:credentials)
     )
-    client = Client.new(call_uniffi { FencelockCalls.connect(url, settings) }, credentials)
+    client = Client.new(call_uniffi { FencelockCalls.connect(url, settings) }, credentials, Store.new(url, options))
   ensure
     credentials&.stop unless client
   end
@@ -97,11 +97,12 @@ module Fencelock
   #   client.close
   class Client
     # @api private
-    attr_reader :events
+    attr_reader :events, :store
 
     # @api private
-    def initialize(handle, credentials)
+    def initialize(handle, credentials, store)
       @handle = handle
+      @store = store
       @credentials = credentials
       @events = Events.new(handle)
       ObjectSpace.define_finalizer(self, self.class.finalizer(handle, @events, credentials))
@@ -194,6 +195,8 @@ module Fencelock
     # All hosts may call this method, at any time. One runs the job, and the others wait until the job is done. If that
     # host dies, or the block raises, the next host runs the job.
     #
+    # Inside a transaction of Active Record, the job is done at the commit, and not after a rollback.
+    #
     # End the block early by `next`. After `return`, `break` or `throw`, the job is not done, and a warning is logged.
     #
     # `timeout` is the longest wait in seconds. By default, there is no limit. `keep` is how many seconds a finished job
@@ -218,6 +221,9 @@ module Fencelock
     # tick. Missed periods are not made up. If the block raises, or its host dies, the next caller runs the job. The
     # options are those of {#lock}.
     #
+    # Inside a transaction of Active Record, the job is done at the commit, and not after a rollback. In a Sidekiq job,
+    # it waits for an interrupted run of that same job, as after a deploy, and its label ends with the pid and the jid.
+    #
     # End the block early by `next`. After `return`, `break` or `throw`, the job is not done, and a warning is logged.
     #
     # Raises {UnavailableError} in an outage, and {UnsupportedError} on ZooKeeper. Raises {LockLostError} if the lease
@@ -225,7 +231,8 @@ module Fencelock
     def every(name, period, **options, &job)
       raise ArgumentError, "every needs a block that does the job" unless job
 
-      Once.run_if_due(lock(name, **options).every(Fencelock.millis(:period, period)), job)
+      millis = Fencelock.millis(:period, period)
+      JobRerun.run(self, name, options) { |given| Once.run_if_due(lock(name, **given).every(millis), job) }
     end
 
     # Returns the holders of a lock and the number of waiters as an {Inspection}, without changing the lock. Use it for
@@ -277,11 +284,15 @@ module Fencelock
     #
     # `grace` is how many seconds running work may take to finish before that. Meanwhile, no new lock is acquired, and
     # leases are renewed until their holders release them. Default 0.
+    #
+    # Inside a transaction of Active Record, a client that has leases closes only when that transaction has ended.
     def close(grace: 0)
       # Detects a Signal.trap handler, where this raises ThreadError. A handler must not wait for the interrupted code.
       Mutex.new.synchronize { nil }
-      Fencelock.call_uniffi { FencelockCalls.close(@handle, Fencelock.millis(:grace, grace)) }
-      @credentials&.stop
+      millis = Fencelock.millis(:grace, grace)
+      transactions = Transactions.current
+      is_postponed = transactions && Fencelock.call_uniffi { FencelockCalls.has_leases(@handle) }
+      is_postponed ? transactions.after_end { close_now(millis) } : close_now(millis)
       nil
     rescue ThreadError
       Thread.new { close(grace:) }
@@ -290,6 +301,11 @@ module Fencelock
     def inspect = "#<Fencelock::Client>"
 
     private
+
+    def close_now(grace_millis)
+      Fencelock.call_uniffi { FencelockCalls.close(@handle, grace_millis) }
+      @credentials&.stop
+    end
 
     def to_lock(item)
       case item

@@ -19,6 +19,11 @@ module Fencelock
   #     lease.release
   #   end
   class Lease
+    # Whether a transaction has taken the lease over at its last release, and how often it has lent the lease again.
+    # It is an object of its own, as a program may freeze the lease.
+    Custody = Struct.new(:is_kept, :loans)
+    private_constant :Custody
+
     # The lock's name, without the client's prefix.
     attr_reader :name
     # The fencing token, which is larger than that of every earlier lease of this lock, and below 2^53. Pass it to the
@@ -33,6 +38,7 @@ module Fencelock
       @name = name
       # The finalizer shares this array, as it must not refer to the lease itself.
       @handle_box = [handle]
+      @custody = Custody.new(false, 0)
       @fence = fence
       @waited = Native.query(:fencelock_lease_waited_us, handle) / 1e6
       @loss_callbacks = nil
@@ -96,8 +102,9 @@ module Fencelock
     # the TTL, which is the default. Afterwards the end of {Lock#synchronize} does nothing, and no loss is reported.
     #
     # Raises as {#check} does. Raises {InvalidArgumentError} for `keep`, and {UnsupportedError} on ZooKeeper and with
-    # `shared`, `slots`, `linger` or {Client#once}: the lease is still held then. After {UnavailableError}, the lock is
-    # released in the background. Timeout and Thread#raise wait for the server's response, and then lose the text.
+    # `shared`, `slots`, `linger` or {Client#once}, or if a transaction keeps the lease: it is still held then. After
+    # {UnavailableError}, the lock is released in the background. Timeout and Thread#raise wait for the server's
+    # response, and then lose the text.
     def detach(keep: nil)
       keep = keep ? [Fencelock.millis(:keep, keep), 1].max : 0
       Thread.handle_interrupt(UNINTERRUPTED) do
@@ -166,7 +173,8 @@ module Fencelock
       end
     end
 
-    # Releases the lock. The first waiter gets it at once.
+    # Releases the lock. The first waiter gets it at once. Inside a transaction of Active Record, the lease stays held
+    # until that transaction ends, unless the lock has `until_commit` off.
     #
     # Raises {LockLostError} if the lease was lost before, and {NotHeldError} if it was released before. Raises
     # {UnavailableError} if the server did not confirm the release, which is retried in the background.
@@ -184,9 +192,44 @@ module Fencelock
     def raise_loss = (check if @handle_box.first && lost_reason)
 
     # Releases the lock without waiting for the server's response. It does nothing if the lease was released.
+    # @api private
+    def release_nowait
+      Thread.handle_interrupt(UNINTERRUPTED) { free unless kept? || keep } if @handle_box.first
+    end
+
+    # Offers the lease to the caller's transactions, in place of its release. Returns whether one keeps it. A lease that
+    # was lent goes back to its transaction, even if another thread releases it.
+    # @api private
+    def keep(transactions = Transactions.current)
+      return false unless (transactions || loans.positive?) && @handle_box.first
+
+      Thread.handle_interrupt(UNINTERRUPTED) { @custody.is_kept = (transactions || Transactions.new).keep(self) }
+    end
+
+    # Whether the program's last release has left the lease to a transaction.
+    # @api private
+    def kept? = @custody.is_kept
+
+    # Notes that a transaction has handed the lease to the program again. Returns the lease.
+    # @api private
+    def lend
+      @custody.is_kept = false
+      @custody.loans += 1
+      self
+    end
+
+    # How often a transaction has lent the lease. A scope compares it to tell its own use from a later one.
+    # @api private
+    def loans = @custody.loans
+
+    # Whether the program has left the lease to a transaction since {#loans} had this value.
+    # @api private
+    def kept_since?(earlier_loans) = kept? || loans != earlier_loans
+
+    # Frees the handle, which releases the lock even inside a transaction. It does nothing if the handle was freed.
     # `found_loss` is the reason of a loss that the release of its set has found.
     # @api private
-    def release_nowait(found_loss = nil)
+    def free(found_loss = nil)
       return unless @handle_box.first
 
       Thread.handle_interrupt(UNINTERRUPTED) do
@@ -236,6 +279,9 @@ module Fencelock
     def released_before = Error.of(FencelockCalls.released_before(@name))
 
     def finish(function)
+      raise released_before if kept?
+      return if keep
+
       call = begin_release(function) or return
       failure = @client.events.await(call).failure
       raise failure if failure

@@ -14,6 +14,7 @@ module Fencelock
       @members = members.dup.freeze
       # The set's events come from the client of its first lease.
       @events = members.first.events
+      @loans = members.map(&:loans)
       @watches = []
       @handle = Native.output(:fencelock_lease_join, members.map(&:live_handle).pack("Q*"), members.size)
       ObjectSpace.define_finalizer(self, self.class.finalizer(@handle))
@@ -50,10 +51,29 @@ module Fencelock
     def leave = Fencelock.ending_scope { finish(:fencelock_leave_or_begin) }
 
     def release_nowait
+      Thread.handle_interrupt(UNINTERRUPTED) { @has_begun_release ? free : unkept&.free }
+    end
+
+    # Releases the leases even inside a transaction, and waits for the server.
+    def release_now = send_release(:fencelock_release_or_begin)
+
+    # Releases the leases even inside a transaction, and does not wait.
+    def free
       Thread.handle_interrupt(UNINTERRUPTED) do
         Native.fencelock_release_nowait(@handle, nil) unless @has_begun_release
         free_members
       end
+    end
+
+    protected
+
+    def send_release(function)
+      call = begin_release(function)
+      failure = call && @events.await(call).failure
+      raise failure if failure
+    ensure
+      # This comes last, as the members learn of the losses that the release finds.
+      Thread.handle_interrupt(UNINTERRUPTED) { free_members } if @has_begun_release
     end
 
     private
@@ -74,20 +94,34 @@ module Fencelock
     end
 
     def finish(function)
-      call = begin_release(function)
-      failure = call && @events.await(call).failure
-      raise failure if failure
+      was_released = @members.each_index.all? { |index| kept?(index) || @members[index].handle.zero? }
+      rest = unkept
+      rest&.send_release(function)
+      return if equal?(rest)
+
+      raise_loss unless was_released && function == :fencelock_leave_or_begin
+      raise Error.of(FencelockCalls.released_before(name)) if was_released
     rescue ThreadError
       raise if @has_begun_release
 
       # A Signal.trap handler can't lock a mutex, so another thread releases the locks.
-      is_handed_on = true
       Thread.new { release }
       nil
-    ensure
-      # This comes last, as the members learn of the losses that the release finds.
-      Thread.handle_interrupt(UNINTERRUPTED) { free_members } if @has_begun_release && !is_handed_on
     end
+
+    # Offers the members to the caller's transactions. Returns the set that is left to release: this one if no
+    # transaction keeps a member, and nil if no other member is left.
+    def unkept
+      transactions = Transactions.current
+      rest = @members.reject.with_index { |member, index| kept?(index) || member.keep(transactions) }
+      return self if rest.size == @members.size
+
+      stop_watching
+      rest.reject! { |member| member.handle.zero? }
+      LeaseSet.new(rest) if rest.any?
+    end
+
+    def kept?(index) = @members[index].kept_since?(@loans[index])
 
     # Returns the call to wait for, or nil if the release is already complete.
     def begin_release(function)
@@ -110,7 +144,7 @@ module Fencelock
       return if @members.all? { |member| member.handle.zero? }
 
       losses = lost_reason ? losses_by_name : {}
-      @members.each { |member| member.release_nowait(losses.delete(member.name)) }
+      @members.each { |member| member.free(losses.delete(member.name)) }
     end
 
     # Returns the reason of each loss. Only the set knows those that its release has found. A new watch replays them.

@@ -15,8 +15,8 @@ module Fencelock
   #   end
   class Lock
     # Stands for the timeout of a try. Unlike a timeout of 0, a try sends no request for the holder's name.
+    # @api private
     TRY = Object.new.freeze
-    private_constant :TRY
 
     # The lock's name, without the client's prefix.
     attr_reader :name
@@ -92,14 +92,24 @@ module Fencelock
     # `timeout` is the longest wait in the queue, in seconds. Nil sets no limit, and 0 makes one attempt. Timeout,
     # Thread#raise and Thread#kill end the wait, and leave the queue.
     #
+    # Inside a transaction of Active Record, the lock stays held until that transaction ends, and nil is a timeout of
+    # 20 s. The same transaction gets the same lease again at once, or a {WouldDeadlockError} if that lease can't serve
+    # the request. Its commit raises {LockLostError} if the lease has ended. Every acquire clears the query cache.
+    #
     # Raises {AcquireTimeoutError}, {UnavailableError}, {DeniedError}, {ClosedError} or {InvalidArgumentError} without
     # running the block. Raises {LockLostError} after the block if the lease was lost meanwhile. Any other failure of
     # the release is only logged.
     def synchronize(timeout: nil)
       leases = []
       acquire_into(leases, timeout)
-      result = Fencelock.checking_early_exit(leases) { yield leases.first }
-      leases.first.leave
+      result = Fencelock.checking_early_exit(leases) do
+        loans = leases.first.loans
+        yield leases.first
+      ensure
+        # If the block has released the lease inside a transaction, the lease may belong to a later acquire by now.
+        leases.clear if loans && leases.first.kept_since?(loans)
+      end
+      leases.first&.leave
       result
     ensure
       # This only releases if the block was left early. It raises nothing, so that a loss can't hide the block's error.
@@ -125,11 +135,27 @@ module Fencelock
     # but the caller's `ensure` always finds the array.
     # @api private
     def acquire_into(leases, timeout)
+      if (transactions = Transactions.current)
+        default_timeout = borrow_into(leases, transactions)
+        transactions.explaining_timeout { request_into(leases, timeout || default_timeout) } if leases.empty?
+      else
+        request_into(leases, timeout)
+      end
+      Transactions::Databases.clear_query_caches
+    end
+
+    # Appends a lease that the transactions keep, if there is one. Returns the default timeout of a wait inside them.
+    # @api private
+    def borrow_into(leases, transactions) = transactions.lend(leases, @client, @name, @options)
+
+    # As {#acquire_into}, but always asks the server.
+    # @api private
+    def request_into(leases, timeout)
       return acquire_untraced(leases, timeout) unless Spans.wanted?
 
       acquire = lambda do
         acquire_untraced(leases, timeout)
-        leases.first
+        leases.last
       end
       Spans.around(@name, @options.group, !TRY.equal?(timeout) && millis(timeout).positive?, acquire)
     end

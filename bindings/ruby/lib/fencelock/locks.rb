@@ -19,14 +19,13 @@ module Fencelock
     # lost, even if the block has released that lease itself.
     def with_locks(timeout: nil)
       held = []
-      @first.acquire_into(held, timeout)
-      leases = collect_leases(held)
-      result = Fencelock.checking_early_exit(held) { yield leases }
+      acquire_into(held, timeout)
+      result = Fencelock.checking_early_exit(held) { yield Leases.new(held.first) }
       held.first.leave
       result
     ensure
       # This only releases if the block was left early.
-      held&.first&.release_nowait
+      held&.each(&:release_nowait)
     end
 
     # As {#with_locks}, but the block gets each lease as an argument of its own: `|from, to|` or `|*leases|`.
@@ -46,13 +45,15 @@ module Fencelock
     # `timeout` and the errors are those of {#with_locks}.
     def acquire(timeout: nil)
       refuse_block("acquire") if block_given?
-      collect_leases([@first.acquire(timeout:)])
+      acquire_leases(timeout)
     end
 
     # Acquires all locks if they are free at this moment. Returns their {Leases}; nil if one is taken.
     def try_acquire
       refuse_block("try_acquire") if block_given?
-      @first.try_acquire&.then { |first| collect_leases([first]) }
+      acquire_leases(Lock::TRY)
+    rescue AcquireTimeoutError
+      nil
     end
 
     def inspect = "#<Fencelock::Locks #{@locks.map { |lock| lock.name.inspect }.join(" ")}>"
@@ -61,13 +62,49 @@ module Fencelock
 
     def refuse_block(call) = Fencelock.refuse_block(call, "use with_locks, which also releases the locks")
 
-    # Returns all leases of an acquire. `held` has the first one, which carries the others. The set takes its place
-    # there, where the caller's `ensure` finds it.
-    def collect_leases(held)
+    def acquire_leases(timeout)
+      held = []
+      acquire_into(held, timeout)
+      Leases.new(held.first).tap { held.clear }
+    ensure
+      held&.each(&:release_nowait)
+    end
+
+    # Acquires all locks, and leaves their LeaseSet in `held`. After an error, `held` has the leases that the caller's
+    # `ensure` has to release.
+    def acquire_into(held, timeout)
+      if (transactions = Transactions.current)
+        acquire_in_transactions(held, timeout, transactions)
+      else
+        @first.request_into(held, timeout)
+        join(held, @locks, {})
+      end
+      Transactions::Databases.clear_query_caches
+    end
+
+    # Borrows the leases that the transactions keep, and acquires only the other locks.
+    def acquire_in_transactions(held, timeout, transactions)
+      lent = {}
+      default_timeout = nil
+      wanted = @locks.reject.with_index do |lock, index|
+        lock_timeout = lock.borrow_into(held, transactions)
+        next lent[index] = held.last if held.size > lent.size
+
+        default_timeout ||= lock_timeout
+        false
+      end
+      first = lent.empty? ? @first : wanted.first&.combined_with(wanted.drop(1))
+      transactions.explaining_timeout { first.request_into(held, timeout || default_timeout) } if first
+      join(held, wanted, lent)
+    end
+
+    # Replaces the leases in `held` by their set. The last one is that of the first `acquired` lock, and carries the
+    # other acquired ones. `lent` has the borrowed leases by the indexes of their locks.
+    def join(held, acquired, lent)
       Thread.handle_interrupt(UNINTERRUPTED) do
-        first = held.first
-        held[0] = LeaseSet.new([first] + @locks.drop(1).map { |lock| first.next(lock.name) })
-        Leases.new(held.first)
+        first = held.last
+        leases = [first] + acquired.drop(1).map { |lock| first.next(lock.name) }
+        held.replace([LeaseSet.new(Array.new(@locks.size) { |index| lent[index] || leases.shift })])
       end
     end
   end

@@ -134,6 +134,9 @@ module Fencelock
         Results.new(Outcome.new, *%i[uint64 int32 uint64].map { |type| FFI::MemoryPointer.new(type) })
     end
 
+    # Converts a handle for a call through uniffi, which takes the same 64 bits as a signed number.
+    def self.signed(handle) = handle[63] == 1 ? handle | -(2**64) : handle
+
     # Calls a getter of the C library, and returns the number that it writes; 0 if the getter fails.
     def self.query(function, handle, type = :uint64)
       FFI::MemoryPointer.new(type) { |pointer| return read(function, handle, pointer, type) }

@@ -1,5 +1,7 @@
 # frozen_string_literal: true
 
+require_relative "schema_dump"
+
 module Fencelock
   # Sets up {Fencelock.client} and the log in a Rails application. No server is needed until a lock is used.
   #

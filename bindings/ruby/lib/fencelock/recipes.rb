@@ -42,12 +42,19 @@ module Fencelock
   module Once
     def self.run(lock, timeout, job)
       lock.synchronize(timeout:) do |lease|
-        next false if lease.done?
+        next false if lease.done? || Transactions.current&.job_done?(lease)
 
         call_job(job, lease)
-        lease.mark_done
+        mark_done(lease)
         true
       end
+    end
+
+    # A job whose lease a transaction keeps is done only at the commit.
+    def self.mark_done(lease)
+      transactions = Transactions.current
+      is_kept = transactions && (lease.kept? || lease.keep(transactions))
+      is_kept ? transactions.mark_done_at_commit(lease) : lease.mark_done
     end
 
     # Calls the job, and warns if it ends with neither a result nor an error. Such an exit can't count as done, as

@@ -1,0 +1,67 @@
+# frozen_string_literal: true
+
+module Fencelock
+  class Transactions
+    # Reports the end of a transaction to its {Keeper}. Active Record's own callbacks can't do that: they run in the
+    # order of their registration, but the check must follow the program's `before_commit` callbacks, and the release
+    # must precede its `after_commit` callbacks.
+    # @api private
+    module Hooks
+      # Installs the hooks when the first transaction needs them. They also apply to transactions that are open.
+      def self.install
+        adapters = ::ActiveRecord::ConnectionAdapters
+        return if adapters::AbstractAdapter < Connection
+
+        # Inside the transaction of a test, the program's outermost transaction is a savepoint.
+        [adapters::RealTransaction, adapters::SavepointTransaction].each { |kind| kind.prepend(Transaction) }
+        adapters::AbstractAdapter.prepend(Connection)
+      end
+
+      # Extends Active Record's transactions.
+      module Transaction
+        def commit
+          keeper = Keeper.of(self) or return super
+
+          begin
+            keeper.check
+            super
+          rescue LockLostError
+            # Only the block of `transaction` would roll back by itself, and `commit_transaction` would not.
+            connection.rollback_transaction(self)
+            raise
+          rescue ::ActiveRecord::ActiveRecordError
+            keeper.finish
+            raise
+          ensure
+            # After an interrupt, the COMMIT may still be on its way. The rollback that follows then frees the locks.
+            keeper.finish if state.completed?
+          end
+        end
+
+        def rollback
+          super
+        ensure
+          Keeper.of(self)&.finish
+        end
+
+        # Rails 6.1 skips `rollback` if the database has rolled back by itself, as after a deadlock.
+        def rollback_records
+          Keeper.of(self)&.finish
+          super
+        end
+      end
+
+      # Extends Active Record's connections.
+      module Connection
+        # A disconnect, a reconnect and a reset drop the open transaction without any callback.
+        def reset_transaction(...)
+          manager = transaction_manager
+          super
+        ensure
+          dropped = manager && !manager.equal?(transaction_manager) && Databases.outermost(manager)
+          Keeper.of(dropped)&.finish if dropped
+        end
+      end
+    end
+  end
+end

@@ -1,0 +1,48 @@
+# frozen_string_literal: true
+
+module Fencelock
+  class Transactions
+    # Frees the locks of transactions that nobody will end, as after `begin_transaction` on a thread that has died.
+    # Ruby reports no thread's end, so a thread looks at the open {Keeper}s for as long as there are any.
+    # @api private
+    module Orphans
+      # The seconds between two looks.
+      INTERVAL = 0.5
+
+      @mutex = Mutex.new
+      @keepers = {}
+
+      class << self
+        # Watches and returns the keeper that the block makes. In a handler of Signal.trap, it raises ThreadError first.
+        def watch
+          @mutex.synchronize do
+            # A forked process lacks the thread, and the parent's transactions are not its own.
+            start_thread unless @thread&.alive?
+            yield.tap { |keeper| @keepers[keeper] = true }
+          end
+        end
+
+        def forget(keeper) = @mutex.synchronize { @keepers.delete(keeper) }
+
+        private
+
+        def start_thread
+          @keepers.clear
+          # A new thread inherits its creator's mask, with which the exit of the process could not end it.
+          @thread = Thread.new { Thread.handle_interrupt(Object => :immediate) { serve } }
+          @thread.name = "fencelock-transactions"
+        rescue ThreadError
+          # No thread can start while the process exits, which frees all locks anyway.
+        end
+
+        def serve
+          loop do
+            sleep INTERVAL
+            keepers = @mutex.synchronize { @keepers.empty? ? @thread = nil : @keepers.keys } or break
+            keepers.select(&:orphaned?).each(&:finish)
+          end
+        end
+      end
+    end
+  end
+end

@@ -1,0 +1,350 @@
+# frozen_string_literal: true
+
+require_relative "databases"
+require "fencelock/testing"
+require "open3"
+require "redis"
+
+class OtherDatabase < ActiveRecord::Base
+  self.abstract_class = true
+  establish_connection(Servers.url("postgres"))
+end
+
+# A model whose callbacks run the procs of a test.
+class Entry < ActiveRecord::Base
+  self.table_name = "rows"
+  attr_accessor :hooks
+
+  %i[after_create before_commit after_commit after_rollback].each { |event| send(event) { hooks[event]&.call } }
+end
+
+# Locks in transactions: what only Active Record has. test_transaction_programs.rb covers the rule itself.
+class TestTransactions < Minitest::Test
+  include Databases
+  include Watchdog
+
+  def setup
+    @id = SecureRandom.hex(6)
+    @client = Fencelock.connect(redis_url, prefix: @id)
+    @other = Fencelock.connect(redis_url, prefix: @id)
+  end
+
+  def teardown
+    [@client, @other].each(&:close)
+    Row.connection_pool.release_connection
+  end
+
+  def connection = Row.respond_to?(:lease_connection) ? Row.lease_connection : Row.connection
+
+  def taken?(name = "a") = @other.inspect_lock(name).holders.any?
+
+  def write(name = "a", **options) = @client.lock(name, **options).synchronize { Row.create!(test: @id) }
+
+  def rows = elsewhere { Row.where(test: @id).count }
+
+  def roll_back(model = Row) = model.transaction(requires_new: true) { yield.then { raise ActiveRecord::Rollback } }
+
+  # Wraps the block as Rails wraps a transactional test.
+  def in_test_transaction
+    pool = Row.connection_pool
+    if pool.respond_to?(:pin_connection!)
+      pool.pin_connection!(true)
+    else
+      connection.begin_transaction(joinable: false, _lazy: false)
+      pool.lock_thread = true
+    end
+    yield
+  ensure
+    pool.respond_to?(:pin_connection!) ? pool.unpin_connection! : connection.rollback_transaction
+    pool.lock_thread = false if pool.respond_to?(:lock_thread=)
+  end
+
+  def test_the_lock_of_a_callback_lasts_until_just_before_the_after_commit_callbacks
+    seen = []
+    look = -> { seen << taken? }
+    Entry.create!(hooks: {after_create: -> { write }, before_commit: look, after_commit: look})
+    roll_back { Entry.create!(hooks: {after_create: -> { write }, after_rollback: look}) }
+    assert_equal [true, false, false], seen
+  end
+
+  def test_the_check_follows_the_before_commit_callbacks
+    lose = -> { write && @other.force_release("a") }
+    assert_raises(Fencelock::LockLostError) { Entry.create!(hooks: {before_commit: lose}) }
+    assert_equal 0, rows
+  end
+
+  def test_a_lock_in_an_after_commit_callback_ends_with_its_block
+    Entry.create!(hooks: {after_create: -> { write }, after_commit: -> { write && (@was_taken = taken?) }})
+    assert_equal [false, 2], [@was_taken, rows]
+  end
+
+  def test_an_early_exit_keeps_the_locks
+    Row.transaction do
+      @client.lock("a").synchronize { break }
+      @client.lock_all("b", "c").with_locks { break }
+      assert(%w[a b c].all? { |name| taken?(name) })
+    end
+    assert_empty @other.list
+  end
+
+  def test_the_transaction_of_a_test_does_not_count
+    in_test_transaction do
+      write
+      refute_predicate self, :taken?
+      Row.transaction { write && assert_predicate(self, :taken?) }
+      refute_predicate self, :taken?
+      assert_equal([true, false], Array.new(2) { Row.transaction { @client.once("j", "1") { nil } } })
+    end
+  end
+
+  def test_a_thread_that_shares_the_connection_of_a_test_is_not_in_its_transaction
+    in_test_transaction do
+      go = Queue.new
+      ready = Queue.new
+      thread = start_thread do
+        ready.push(true) && go.pop
+        [@client.lock("a").try_acquire, @client.lock("b").acquire.release]
+      end
+      ready.pop
+      Row.transaction do
+        write
+        go.push(true)
+        assert_nil thread.value.first
+        refute taken?("b")
+      end
+    end
+  end
+
+  def test_a_lock_lasts_until_the_last_database_has_committed
+    OtherDatabase.transaction do
+      Row.transaction { write }
+      assert_predicate self, :taken?
+      @client.close
+      write
+    end
+    refute_predicate self, :taken?
+    assert_raises(Fencelock::ClosedError) { write }
+  end
+
+  def test_a_job_is_done_only_if_all_databases_have_committed
+    job = -> { Row.transaction { @client.once("j", "1") { nil } } }
+    roll_back(OtherDatabase) { assert job.call }
+    OtherDatabase.transaction { assert_equal [true, false], [job.call, job.call] }
+    refute job.call
+  end
+
+  def test_a_job_with_until_commit_off_is_done_at_once
+    roll_back { assert @client.every("j", 3600, until_commit: false) { nil } }
+    refute @client.every("j", 3600) { nil }
+  end
+
+  def test_two_ticks_of_a_job_run_in_one_transaction
+    assert_equal([true, true], Row.transaction { %w[1 2].map { |tick| @client.once("j", tick) { nil } } })
+  end
+
+  def test_a_failed_commit_frees_the_lock_and_leaves_the_job_undone
+    connection.execute("CREATE TABLE t#{@id} (n int UNIQUE DEFERRABLE INITIALLY DEFERRED)")
+    connection.begin_transaction
+    @client.once("j", "1") { connection.execute("INSERT INTO t#{@id} VALUES (1), (1)") }
+    assert_raises(ActiveRecord::RecordNotUnique) { connection.commit_transaction }
+    assert @other.once("j", "1", timeout: 0) { nil }
+  end
+
+  def test_a_loss_rolls_back_a_manual_commit
+    connection.begin_transaction
+    write
+    @other.force_release("a")
+    assert_raises(Fencelock::LockLostError) { connection.commit_transaction }
+    assert_equal 0, Row.where(test: @id).count
+  end
+
+  def test_a_rollback_by_the_database_frees_the_lock
+    assert_raises(ActiveRecord::Deadlocked) { Row.transaction { write && raise(ActiveRecord::Deadlocked) } }
+    refute_predicate self, :taken?
+  end
+
+  def test_a_reconnect_frees_the_lock_and_fails_the_commit
+    assert_raises(Fencelock::LockLostError) do
+      Row.transaction do
+        write
+        connection.reconnect!
+        refute_predicate self, :taken?
+      end
+    end
+  end
+
+  def test_a_killed_thread_frees_its_lock
+    ready = Queue.new
+    thread = start_thread { Row.transaction { write && ready.push(true) && sleep } }
+    ready.pop
+    thread.kill.join
+    refute_predicate self, :taken?
+  end
+
+  def test_an_abandoned_transaction_frees_its_lock
+    abandoned = Thread.new { connection.tap(&:begin_transaction).tap { write && assert(taken?) } }.value
+    eventually { !taken? }
+  ensure
+    abandoned&.throw_away!
+  end
+
+  def test_a_fiber_is_inside_the_transaction_that_it_can_use
+    Row.transaction do
+      Fiber.new { @client.lock("a").synchronize { nil } }.resume
+      # In Rails 6.1, the connection's lock shuts all other fibers out.
+      assert_equal ActiveRecord::VERSION::MAJOR >= 7, taken?
+    end
+  end
+
+  if ActiveSupport.respond_to?(:isolation_level=)
+    def test_isolated_fibers_have_their_own_transactions
+      ActiveSupport.isolation_level = :fiber
+      fiber = Fiber.new { Row.transaction { write && Fiber.yield } }.tap(&:resume)
+      Row.transaction { assert_nil @client.lock("a").try_acquire }
+      fiber.resume
+      refute_predicate self, :taken?
+    ensure
+      ActiveSupport.isolation_level = :thread
+    end
+  end
+
+  def test_a_lent_lease_goes_back_when_another_thread_releases_it
+    Row.transaction do
+      write
+      lease = @client.lock("a").try_acquire
+      on_other_thread { lease.release }
+      assert_predicate self, :taken?
+    end
+    refute_predicate self, :taken?
+  end
+
+  def test_the_end_of_a_block_leaves_a_later_acquire_alone
+    later = []
+    Row.transaction do
+      @client.lock("a").synchronize { |lease| lease.release.then { later << @client.lock("a").acquire } }
+      @client.lock_all("b", "c").synchronize { |b, _| b.release.then { later << @client.lock("b").acquire } }
+    end
+    assert_equal %w[a b], @other.list.map(&:name)
+    later.each(&:release)
+  end
+
+  def test_a_set_releases_only_the_members_with_until_commit_off
+    Row.transaction do
+      leases = @client.lock_all("a", @client.lock("b", until_commit: false)).acquire
+      leases.release
+      assert_equal %w[a], @other.list.map(&:name)
+      assert_raises(Fencelock::NotHeldError) { leases.release }
+    end
+    assert_empty @other.list
+  end
+
+  def test_a_set_that_fails_gives_its_lent_leases_back
+    elsewhere { @other.lock("b").acquire }
+    Row.transaction do
+      write
+      assert_nil @client.lock_all("a", "b").try_acquire
+      error = assert_raises(Fencelock::AcquireTimeoutError) { @client.lock_all("a", "b").acquire(timeout: 0.01) }
+      assert_match(/keeps "a"/, error.message)
+      assert_equal "b", error.lock
+      write
+    end
+    refute_predicate self, :taken?
+  end
+
+  def test_a_lost_member_of_a_set_raises_and_the_others_are_kept
+    assert_raises(Fencelock::LockLostError) do
+      Row.transaction do
+        error = assert_raises(Fencelock::LockLostError) do
+          @client.lock_all("a", "b").with_locks { |leases| @other.force_release("b") && eventually { !leases.held? } }
+        end
+        assert_equal ["b", true], [error.lock, taken?]
+      end
+    end
+    refute_predicate self, :taken?
+  end
+
+  def test_only_a_plain_wait_has_a_default_timeout
+    transactions = Fencelock.const_get(:Transactions).new
+    locks = [@client.lock("a"), @client.lock("a", until_commit: false), @client.lock("a").for_drop_in,
+             @client.election("a").instance_variable_get(:@lock), @client.lock("a").once("1", 0)]
+    assert_equal([20, nil, nil, nil, nil], locks.map { |lock| lock.borrow_into([], transactions) })
+  end
+
+  def test_a_drop_in_is_not_kept
+    Row.transaction { @client.lock("a").for_drop_in.synchronize { nil }.then { refute_predicate self, :taken? } }
+  end
+
+  def test_an_acquire_clears_the_query_cache
+    row = Row.create!
+    acquires = [-> { @client.lock("a").acquire }, -> { @client.lock_all("a", "b").try_acquire }]
+    Row.cache do
+      acquires.each.with_index(1) do |acquire, value|
+        Row.find(row.id)
+        elsewhere { Row.update(row.id, value:) }
+        assert_equal value - 1, Row.find(row.id).value
+        acquire.call.release
+        assert_equal value, Row.find(row.id).value
+      end
+    end
+  end
+
+  def test_many_kept_locks_are_released_as_a_set
+    server = Redis.new(url: Servers.url)
+    scripts = -> { server.info("commandstats").slice("eval", "evalsha").values.sum { Integer(_1["calls"]) } }
+    # The commit confirms only leases that are renewed, so the count has only the release.
+    before = Row.transaction { 500.times { |index| write(index, ttl: LONG_TIME, renew: false) } && scripts.call }
+    assert_operator scripts.call - before, :<, 50
+    assert_empty @other.list
+  end
+
+  def run_ruby(program)
+    Open3.capture2e(RbConfig.ruby, "-I", File.expand_path("../lib", __dir__), "-rlogger", "-e", program).first
+  end
+
+  def test_locks_load_nothing_of_active_record
+    assert_equal "nil\ntrue\n", run_ruby(<<~RUBY)
+      require "fencelock"
+      lock = Fencelock.connect("memory:").lock("a")
+      lock.synchronize { p defined?(ActiveSupport) }
+      require "active_record"
+      lock.synchronize { nil }
+      p !ActiveRecord.autoload?(:Base).nil?
+    RUBY
+  end
+
+  def test_fencelock_can_be_required_inside_a_transaction
+    assert_equal "true\nfalse\n", run_ruby(<<~RUBY)
+      require "active_record"
+      ActiveRecord::Base.establish_connection(#{Servers.url("postgres").inspect})
+      lease = ActiveRecord::Base.transaction do
+        require "fencelock"
+        Fencelock.connect("memory:").lock("a").synchronize(&:itself).tap { |kept| p kept.held? }
+      end
+      p lease.held?
+    RUBY
+  end
+
+  def test_a_reset_frees_the_locks_and_forgets_the_jobs
+    Fencelock.client = "memory:#{@id}"
+    client = Fencelock.client
+    2.times do
+      assert client.once("j", "1") { nil } && client.every("j", 3600) { nil }
+      assert client.lock("a").try_acquire
+      assert(Array.new(2) { client.lock("b", slots: 2).try_acquire }.all?)
+      Fencelock::Testing.reset
+    end
+  ensure
+    Fencelock.client = nil
+  end
+
+  def test_a_reset_of_a_server_has_to_name_the_client
+    Fencelock.client = @client
+    assert @client.once("j", "1") { nil }
+    assert_raises(Fencelock::InvalidArgumentError) { Fencelock::Testing.reset }
+    refute @client.once("j", "1") { nil }
+    Fencelock::Testing.reset(@client)
+    assert @client.once("j", "1") { nil }
+  ensure
+    Fencelock.client = nil
+  end
+end
