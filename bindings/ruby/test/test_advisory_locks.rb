@@ -100,6 +100,61 @@ class TestAdvisoryLocks < Minitest::Test
     assert_raises(ArgumentError) { Invoice.with_advisory_lock(name, transaction: true) { flunk } }
   end
 
+  def keep = Invoice.with_advisory_lock(name, transaction: true) { nil }
+
+  def test_the_lock_of_a_transaction_is_free_before_its_callbacks
+    seen = []
+    note = -> { seen << taken? }
+    model = Class.new(Invoice) { %i[before_commit after_commit after_rollback].each { send(_1) { note.call } } }
+    [nil, ActiveRecord::Rollback].each do |ending|
+      Invoice.transaction do
+        model.create! && keep
+        raise ending if ending
+      end
+    end
+    assert_equal [true, false, false], seen
+  ensure
+    Invoice.delete_all
+  end
+
+  # The expected values are those of pg_advisory_xact_lock, which the gem with_advisory_lock calls.
+  def test_savepoints_end_a_lock_as_they_end_that_of_the_database
+    both = -> { sql("SELECT pg_advisory_xact_lock(17)").then { keep } }
+    compare = -> { assert_equal sql("SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND objid = 17").any?, taken? }
+    savepoint = ->(&work) { Invoice.transaction(requires_new: true, &work).then { compare.call } }
+    [true, false].each do |joinable|
+      Invoice.transaction(joinable:) do
+        savepoint.call { savepoint.call { both.call }.then { raise ActiveRecord::Rollback } }
+        savepoint.call { both.call }
+        savepoint.call { both.call.then { raise ActiveRecord::Rollback } }
+      end
+      compare.call
+    end
+  end
+
+  def test_the_transaction_of_a_test_keeps_no_lock_from_the_threads_that_share_it
+    pool = Invoice.connection_pool
+    is_new = pool.respond_to?(:pin_connection!)
+    is_new ? pool.pin_connection!(true) : pool.lock_thread = true
+    pool.connection.begin_transaction(joinable: false) unless is_new
+    Invoice.transaction { keep }
+    refute_predicate self, :taken?
+  ensure
+    is_new ? pool.unpin_connection! : pool.connection.rollback_transaction.then { pool.lock_thread = false }
+  end
+
+  def test_a_plain_lock_ends_with_its_block_inside_a_transaction
+    Invoice.transaction { Invoice.with_advisory_lock(name) { nil }.then { refute_predicate self, :taken? } }
+  end
+
+  def test_the_dumped_schema_loads
+    Invoice.with_advisory_lock(name) { nil }
+    source = ActiveRecord.version >= Gem::Version.new("7.2") ? Invoice.connection_pool : Invoice.connection
+    File.open(path = "#{Servers.folder}/schema.rb", "w") { |file| ActiveRecord::SchemaDumper.dump(source, file) }
+    ActiveRecord::Migration.suppress_messages { load path }
+    assert_includes Invoice.connection.schema_names, "fencelock"
+  end
+
   def test_a_transaction_whose_connection_breaks_frees_its_lock
     assert_raises(ActiveRecord::ActiveRecordError) do
       Invoice.transaction do

@@ -2,7 +2,7 @@
 
 module Fencelock
   # Keeps the schema `fencelock` out of db/schema.rb. Rails 7.1 and later would dump `create_schema "fencelock"`, which
-  # makes `db:schema:load` fail on a database that has had a lock. The first lock creates the schema where it is missing.
+  # makes `db:schema:load` fail on a database that has had a lock. The first lock creates a missing schema.
   # @api private
   module SchemaDump
     # Marks the time of a dump, so that the program's own calls of `schema_names` still list every schema.

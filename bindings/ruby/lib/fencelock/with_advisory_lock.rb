@@ -2,9 +2,11 @@
 
 require "active_support"
 require_relative "../fencelock"
+require_relative "schema_dump"
 require_relative "with_advisory_lock/database"
 require_relative "with_advisory_lock/holds"
 require_relative "with_advisory_lock/model"
+require_relative "with_advisory_lock/transaction_hold"
 
 module Fencelock
   # The calls of the gem with_advisory_lock, on every model of ActiveRecord 6.1 and later.

@@ -57,7 +57,7 @@ module Fencelock
 
         lock = @client.lock(Hold.lock_name(@name), shared:, group: "advisory locks")
         # The gem with_advisory_lock gets a free lock however short the timeout is, and refuses no server.
-        lock = lock.with_full_first_attempt
+        lock = lock.with_full_first_attempt.for_drop_in
         Hold.translate_outage { @lease = lock.acquire(timeout:) }
         @all[[@client, @name]] = self
         true
@@ -96,43 +96,5 @@ module Fencelock
       end
     end
     private_constant :Hold
-
-    # Keeps a hold until a transaction ends. It registers as a record of the transaction, to get its callbacks.
-    # @api private
-    class TransactionHold
-      def self.all = Thread.current[:fencelock_advisory_transactions] ||= []
-
-      # Ends the holds of closed transactions, as ActiveRecord runs no callbacks if the connection breaks in a rollback.
-      module Sweep
-        def within_new_transaction(...)
-          super
-        ensure
-          TransactionHold.all.reject(&:open?).each(&:finish)
-        end
-      end
-
-      def initialize(hold, connection)
-        @hold = hold
-        @connection = connection
-        @all = TransactionHold.all << self
-        hold.enter(self)
-        connection.add_transaction_record(self)
-      end
-
-      def open? = @connection.transaction_open?
-
-      def finish(**)
-        @all.delete(self)
-        @hold.leave(self)
-      end
-      alias committed! finish
-      alias rolledback! finish
-
-      # Raises if the lease was lost, which rolls the transaction back.
-      def before_committed!(*) = @hold.lease.check
-
-      def trigger_transactional_callbacks? = true
-    end
-    private_constant :TransactionHold
   end
 end

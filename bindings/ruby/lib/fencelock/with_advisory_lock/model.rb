@@ -10,7 +10,7 @@ module Fencelock
         base.singleton_class.prepend(ClassMethods)
         base.include(self)
         ::ActiveRecord::ConnectionAdapters::TransactionManager.prepend(TransactionHold::Sweep)
-        ::ActiveRecord::ConnectionAdapters::Transaction.prepend(Hold::CommitCheck)
+        ::ActiveRecord::ConnectionAdapters::Transaction.prepend(Hold::CommitCheck, TransactionHold::Ending)
       end
 
       def with_advisory_lock(...) = self.class.with_advisory_lock(...)
