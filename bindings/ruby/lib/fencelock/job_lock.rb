@@ -22,12 +22,16 @@ module Fencelock
   # @api private
   class JobLock
     STRATEGIES = %i[until_executed until_executing until_and_while_executing until_expired while_executing].freeze
+    # The states in the label of a job that waits in its queue. A worker can fetch a job before {#commit} is called.
+    WAITING = %w[queued uncommitted].freeze
     # The default of `lock_ttl` in seconds.
     DEFAULT_TTL = JobReservation::MAX_TTL
     # The TTL of a running job's lease. It is renewed at each third, so it survives an outage of nearly 20 s.
     RUNNING_TTL = 30
     # How many seconds to wait for a lock whose holder is shutting down or has crashed.
     HANDOVER_WAIT = 2 * RUNNING_TTL
+    # How many seconds a job waits for the transaction of an equal job to end, before it takes that job's lock.
+    COMMIT_WAIT = 2
     # The field of a payload that has the lock's name, once the job is accepted.
     NAME = "fencelock_lock"
     # The field of a payload that has the lock's strategy and TTL, for code that runs without the job's class.
@@ -108,16 +112,45 @@ module Fencelock
 
     # Acquires the lock for a new job that is due in `delay` seconds. Returns false if another job has the lock. Until
     # the reservation is confirmed, the lock lasts `push` seconds.
-    def enqueue(delay, push = JobReservation::PUSH_TTL)
+    #
+    # `uncommitted` is true if a rollback may still drop the job; {#commit} or {#cancel} must then follow. `replaces` is
+    # the id of a holder that gives way.
+    def enqueue(delay, push = JobReservation::PUSH_TTL, uncommitted: false, replaces: nil)
       return true if @strategy == :while_executing
 
       JobFetch.current&.give_way_to(self)
+      state = uncommitted ? "uncommitted" : queued_state
       translate_outage do
-        reserve(delay) { |seconds| queued_lock(seconds, push).try_acquire } or next false
+        reserve(delay) { |seconds| queued_lock(seconds, push, state).replacing(replaces).try_acquire } or next false
         @reservation.check_ttl if [@ttl, delay].max > JobReservation::MAX_TTL
+        @uncommitted = uncommitted
         @settled = true
       end
     end
+
+    # Calls {#enqueue} again for a job that was refused, unless the holder's job is really in its queue. A job whose
+    # transaction stays open gives way: it may be rolled back, and a second job is better than none.
+    def enqueue_after_commit_of_holder(delay)
+      deadline = Process.clock_gettime(Process::CLOCK_MONOTONIC) + COMMIT_WAIT
+      while (holder = holders.first)
+        return false unless holder.label.start_with?("uncommitted job ")
+        break if Process.clock_gettime(Process::CLOCK_MONOTONIC) >= deadline
+
+        # This polls, as a waiter in the lock's queue would get the lock while the holder replaces its lease.
+        sleep 0.05
+      end
+      enqueue(delay, replaces: holder&.id)
+    end
+
+    # Turns the lock of an uncommitted job into that of a queued job, unless a worker or another job has taken it.
+    def commit(delay)
+      return unless @uncommitted
+
+      @uncommitted = false
+      logging_failure { own_holder(%w[uncommitted])&.then { |holder| replace_by_queued(holder, delay) } }
+    end
+
+    def holders = translate_outage { @client.inspect_lock(@name).holders }
 
     # Acquires the lock again for a job that was accepted before: a retry, or a scheduled job that is due. Such a job is
     # never refused, so it is queued without the lock if another job has it, or if the server can't be reached.
@@ -154,7 +187,7 @@ module Fencelock
       return unless @strategy && ends_with_job?
 
       logging_failure do
-        holder = own_holder(%w[queued]) or next
+        holder = own_holder(WAITING) or next
         @running = running_lock(@name, max_hold: [@ttl + delay, @ttl, 0.05].max).replacing(holder.id).try_acquire
       end
     end
@@ -163,13 +196,13 @@ module Fencelock
     def stop_holding = logging_failure { abandon_running }
 
     # Frees the lock of a job that has left the queue without a run. The lock of another job stays.
-    def dequeue(states = "queued") = logging_failure { release_holder(own_holder(Array(states))) }
+    def dequeue(states = WAITING) = logging_failure { release_holder(own_holder(Array(states))) }
 
     # Frees the lock as if the job had never been enqueued, also with :until_expired.
     def cancel
       @settled = false
       release_running
-      dequeue([queued_state, "running"])
+      dequeue([queued_state, "uncommitted", "running"])
     end
 
     # Runs the block as the job, and returns true. Returns false instead if another job is running under the lock
@@ -231,12 +264,12 @@ module Fencelock
       ends_with_job? && @ttl <= longest && delay <= longest / 2 ? [seconds, longest].min : seconds
     end
 
-    def queued_lock(seconds, push)
-      job_lock(@name, ttl: [seconds, push].min, renew: false, label: label(queued_state))
+    def queued_lock(seconds, push, state = queued_state)
+      job_lock(@name, ttl: [seconds, push].min, renew: false, label: label(state))
     end
 
     # Returns the lock's holder if it is this job in one of these states. With `foreign`, another library counts too.
-    def own_holder(states = %w[queued running], foreign: false)
+    def own_holder(states = [*WAITING, "running"], foreign: false)
       @client.inspect_lock(@name).holders.find do |holder|
         holder.foreign ? foreign : states.any? { |state| holder.label == label(state) }
       end
@@ -264,8 +297,15 @@ module Fencelock
       holder = own_holder
       return release_running unless holder&.fence == @running.fence && abandon_running
 
+      replace_by_queued(holder, 0)
+    end
+
+    # Replaces this job's holder by a queued job's lease, if it still has the lock.
+    def replace_by_queued(holder, delay)
       lease = nil
-      reserve(0) { |seconds| lease = queued_lock(seconds, JobReservation::PUSH_TTL).replacing(holder.id).try_acquire }
+      reserve(delay) do |seconds|
+        lease = queued_lock(seconds, JobReservation::PUSH_TTL).replacing(holder.id).try_acquire
+      end
       # A replacement always waits. No wait means that the lock was free, so the lease was lost a moment ago.
       lease&.waited&.positive? ? @reservation.confirm : @reservation&.withdraw
     end
@@ -309,7 +349,7 @@ module Fencelock
     end
 
     # Like the replaced gems, a job accepts a server that may evict its lock.
-    def job_lock(name, **options) = @client.lock(name, group: "jobs", **options).with_full_first_attempt
+    def job_lock(name, **options) = @client.lock(name, group: "jobs", **options).for_drop_in
 
     def acquire_within(lock, timeout)
       timeout.is_a?(Numeric) && timeout.zero? ? lock.try_acquire : lock.acquire(timeout:)

@@ -1,11 +1,11 @@
 # frozen_string_literal: true
 
-require_relative "transaction_watch"
+require_relative "queues"
 
 module Fencelock
   module ActiveJobLocks
     # One enqueue of a job that has reserved its lock. The call of the queue's adapter decides whether the lock stays.
-    # ActiveJob's callbacks can't: they may fail after the job is stored, or end while it still waits for a commit.
+    # ActiveJob's callbacks can't: they may fail after the job is stored.
     # @api private
     class Enqueue
       # These adapters keep their jobs in the process, so the locks have to end with the process.
@@ -28,14 +28,22 @@ module Fencelock
 
         # The enqueue whose adapter is running.
         def current = Thread.current[:fencelock_enqueue]
+
+        # Passes the adapter's calls through {Adapter}. Returns false if that is impossible.
+        def watch(adapter)
+          return true if adapter.is_a?(Adapter)
+          return false if adapter.frozen?
+
+          adapter.is_a?(Module) ? adapter.singleton_class.prepend(Adapter) : adapter.extend(Adapter)
+          true
+        end
       end
 
-      # Whether the adapter has reached Sidekiq's client, which `Sidekiq.transactional_push!` defers to the commit.
-      attr_writer :pushed
-
-      def initialize(job, lock)
+      # `delay` is the time in seconds until the job is due.
+      def initialize(job, lock, delay)
         @job = job
         @lock = lock
+        @delay = delay
         @reservation = lock.reservation
         @adapter_name = job.class.queue_adapter_name
         @writers = []
@@ -43,23 +51,27 @@ module Fencelock
 
       def of?(id) = id == @lock.id
 
+      # Whether the callbacks have ended without the adapter's call. If it comes later, the job is judged again.
+      def put_off? = @put_off
+
       # Runs ActiveJob's remaining callbacks in the block.
       def run
-        watch_adapter(@job.queue_adapter)
+        is_watched = Enqueue.watch(@job.queue_adapter)
         accepted = yield
         accepted = @job.successfully_enqueued? if @job.respond_to?(:successfully_enqueued?)
       ensure
-        (accepted ? await_commit : @reservation.withdraw) unless @adapter_called
+        unless @adapter_called
+          @put_off = is_watched
+          accepted && !is_watched ? confirm : @reservation.withdraw
+        end
       end
 
-      # Runs the adapter's call in the block. `delay` is the time in seconds until the job is due.
-      def store(delay, &)
+      # Runs the adapter's call in the block.
+      def store(&)
         @adapter_called = true
-        @lock.requeue(delay) if @awaits_commit
-        @reservation = @lock.reservation or return yield
         # The inline adapter runs the whole job within the block, so the lock needs its full TTL now.
         @reservation.confirm if @adapter_name == "inline"
-        hold_in_memory(delay) if IN_MEMORY.include?(@adapter_name)
+        hold_in_memory if IN_MEMORY.include?(@adapter_name)
         call_adapter(&)
       end
 
@@ -70,15 +82,9 @@ module Fencelock
 
       private
 
-      def watch_adapter(adapter)
-        return if adapter.is_a?(Adapter) || adapter.frozen?
-
-        adapter.is_a?(Module) ? adapter.singleton_class.prepend(Adapter) : adapter.extend(Adapter)
-      end
-
-      def hold_in_memory(delay)
+      def hold_in_memory
         # The worker's thread gets a copy, as this thread may still use the lock in a run that enqueues its retry.
-        Enqueue.in_memory[@lock.id] = @lock.dup.tap { |lock| lock.hold(delay) }
+        Enqueue.in_memory[@lock.id] = @lock.dup.tap { |lock| lock.hold(@delay) }
       end
 
       def call_adapter
@@ -92,26 +98,18 @@ module Fencelock
       end
 
       def confirm
-        return @pushed ? @reservation.confirm : await_commit if @adapter_name == "sidekiq"
-
         @reservation.confirm
         @writers |= TransactionWatch.open_connections if SILENT_WRITERS.include?(@adapter_name)
-        free_on_rollback(@writers.select(&:transaction_open?))
+        connections = @writers.select(&:transaction_open?)
+        return @lock.commit(@delay) if connections.empty?
+
+        TransactionWatch.new(@lock, connections) { |watch| watch.committed? ? @lock.commit(@delay) : @lock.cancel }
       end
 
       def withdraw
         Enqueue.in_memory.delete(@lock.id)&.cancel
         @reservation.withdraw
       end
-
-      def await_commit
-        connections = TransactionWatch.open_connections
-        @awaits_commit = connections.any? && @lock.ends_with_job? && @job.queue_adapter.is_a?(Adapter)
-        @awaits_commit ? @lock.hold : @reservation.confirm
-        free_on_rollback(connections)
-      end
-
-      def free_on_rollback(connections) = TransactionWatch.new(@lock, connections)
 
       ActiveSupport::Notifications.subscribe("sql.active_record") do |_name, _start, _finish, _id, payload|
         current&.note_statement(payload[:connection], payload[:sql])

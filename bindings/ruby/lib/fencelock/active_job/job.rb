@@ -68,6 +68,9 @@ module Fencelock
       def runtime_lock_key = "#{ActiveJobLocks.lock_key(self.class.name, lock_key_arguments)}:runtime"
 
       # @api private
+      def enqueue(...) = unique_job? ? lock_lifecycle.submitting { super } : super
+
+      # @api private
       def serialize = @lock_lifecycle ? super.merge(@lock_lifecycle.fields) : super
 
       # @api private

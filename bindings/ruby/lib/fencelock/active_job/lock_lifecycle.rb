@@ -5,8 +5,14 @@ require_relative "enqueue"
 module Fencelock
   module ActiveJobLocks
     # Manages the lock of one unique job through ActiveJob's callbacks, from its enqueue to the end of its run.
+    #
+    # A job that waits for a commit takes its lock only when it reaches its queue. Before that, a rollback could drop it
+    # after it has refused an equal job, and the job that refuses it could finish without seeing the transaction's rows.
     # @api private
     class LockLifecycle
+      # The jobs of this thread that `Sidekiq.transactional_push!` holds back, by their id.
+      def self.awaiting_push = Thread.current[:fencelock_awaiting_push] ||= {}
+
       # `dequeued` is true if the job was read from a queue.
       def initialize(job, name: nil, dequeued: false)
         @job = job
@@ -19,28 +25,52 @@ module Fencelock
       # Returns the lock's fields for the serialized job; none until the job first uses its lock.
       def fields = @name ? {JobLock::NAME => @name, JobLock::TERMS => [strategy.to_s, ttl]} : {}
 
-      # Returns whether the job may enter the queue.
+      # Runs ActiveJob's `enqueue` in the block.
+      def submitting
+        @watch = nil
+        @deferred = strategy != :while_executing && Queues.defers?(@job) && Enqueue.watch(@job.queue_adapter)
+        yield.tap { |accepted| watch_deferral if accepted && @deferred }
+      end
+
+      # Returns whether the job may go on to its queue.
       def admit
         @enqueued = true
-        return true.tap { lock.requeue(delay) } if @dequeued || @job.executions.to_i.positive?
+        return true if @deferred ? !raises_before_commit? : acquire
 
-        lock.enqueue(delay) || conflict(:conflict, @name, option(:on_conflict))
+        try_again_after_commit
+        !@second_try && conflict(:conflict, @name, option(:on_conflict))
       rescue unavailable => e
-        handler = option(:on_redis_connection_error)
-        raise unless handler.respond_to?(:call)
-
-        handler.call(@job, resource: @name, error: e)
-        false
+        @second_try ? admit_in_outage(e) : handle_outage(e)
       end
 
       # Runs the callbacks of an enqueue in the block.
-      def enqueuing(&) = lock.reservation ? (@enqueue = Enqueue.new(@job, lock)).run(&) : yield
+      def enqueuing(&)
+        return yield if @deferred || !lock.reservation
+
+        enqueue = @enqueue = Enqueue.new(@job, lock, delay)
+        enqueue.run(&)
+      ensure
+        @enqueue = nil
+        @deferred = true if enqueue&.put_off?
+      end
 
       # Runs the call of the queue's adapter in the block.
       def storing(&)
         enqueue = @enqueue
         @enqueue = nil
-        enqueue ? enqueue.store(delay, &) : yield
+        return enqueue.store(&) if enqueue
+        return yield unless @deferred
+        return storing_after_commit(&) unless Queues.sidekiq_defers?(@job) && Queues.in_transaction?
+
+        LockLifecycle.awaiting_push[lock.id] = self
+        yield
+      end
+
+      # Runs the block, which stores a job that has waited for a commit, unless the job is a duplicate by now.
+      def storing_after_commit(&)
+        return unless admit_after_commit
+
+        lock.reservation ? Enqueue.new(@job, lock, delay).store(&) : yield
       end
 
       def performing(&)
@@ -59,6 +89,69 @@ module Fencelock
       end
 
       private
+
+      # Whether the job has been in a queue before. Such a job is never refused.
+      def accepted? = @dequeued || @job.executions.to_i.positive?
+
+      # Acquires the lock for the queue. Returns whether the job may enter it.
+      def acquire
+        return true.tap { lock.requeue(delay) } if accepted?
+        return lock.enqueue(delay) unless Queues.table?(@job)
+        return lock.enqueue(delay, uncommitted: true) if Queues.in_transaction?
+
+        lock.enqueue(delay) || lock.enqueue_after_commit_of_holder(delay)
+      end
+
+      # Whether the caller gets JobNotUnique now, while it can still rescue the error or roll back.
+      def raises_before_commit?
+        !accepted? && option(:on_conflict) == :raise && Queues.in_transaction? && lock.holders.any?
+      end
+
+      # Enqueues a refused job again if its transaction commits, as the job that has refused it may be gone by then.
+      def try_again_after_commit
+        connections = @deferred || Queues.table?(@job) ? TransactionWatch.open_connections : []
+        TransactionWatch.new(lock, connections) do |watch|
+          next unless watch.committed? && !watch.repeated?
+
+          @second_try = true
+          @job.enqueue
+        ensure
+          @second_try = false
+        end
+      end
+
+      def watch_deferral
+        @watch = TransactionWatch.new(lock, TransactionWatch.open_connections) do |watch|
+          LockLifecycle.awaiting_push.delete(@job.job_id) if !watch.committed? || watch.skipped?
+        end
+      end
+
+      # Raises no conflict, as an error after the commit would make Rails drop the transaction's other jobs.
+      def admit_after_commit
+        return true if (accepted? || !@watch&.repeated?) && acquire
+
+        action = option(:on_conflict)
+        conflict(:conflict, @name, action == :raise ? :log : action)
+      rescue unavailable => e
+        admit_in_outage(e)
+      end
+
+      # Returns whether the job of a committed transaction is queued although it has no lock.
+      def admit_in_outage(error)
+        return handle_outage(error) if option(:on_redis_connection_error).respond_to?(:call)
+
+        Fencelock.logger.warn("job #{@job.job_id} is queued without its lock, as its transaction has committed: " \
+                              "#{error.message}")
+        true
+      end
+
+      def handle_outage(error)
+        handler = option(:on_redis_connection_error)
+        raise error unless handler.respond_to?(:call)
+
+        handler.call(@job, resource: @name, error:)
+        false
+      end
 
       def strategy = @job.lock_strategy_name
 

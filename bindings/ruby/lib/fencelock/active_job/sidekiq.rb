@@ -26,7 +26,10 @@ module Fencelock
 
         # A program can load Sidekiq's test modes after this file.
         ::Sidekiq::Queues.singleton_class.prepend(FakeQueues) if defined?(::Sidekiq::Queues)
-        return super.tap { Enqueue.current.pushed = true } if Enqueue.current&.of?(data["job_id"])
+        return super if Enqueue.current&.of?(data["job_id"])
+
+        held_back = LockLifecycle.awaiting_push.delete(data["job_id"])
+        return held_back.storing_after_commit { super } if held_back
 
         # Sidekiq's client middleware looks after a lock of `sidekiq_options`.
         lock = SidekiqPayloads.locks(item.except(JobLock::NAME), redis_pool).first

@@ -2,34 +2,75 @@
 
 module Fencelock
   module ActiveJobLocks
-    # Frees the lock of a job that a rollback drops. It registers as a record of the transaction to get its callbacks,
-    # which a savepoint passes on to its parent.
+    # Reports how the transactions end in which a job was enqueued. It registers as a record of each transaction to get
+    # its callbacks, which a savepoint passes on to its parent.
     # @api private
     class TransactionWatch
-      # Returns the connections for whose commit a job can wait.
-      def self.open_connections
-        return [] unless defined?(::ActiveRecord::Base)
+      class << self
+        # Returns the connections for whose commit a job can wait.
+        def open_connections
+          return [] unless defined?(::ActiveRecord::Base)
 
-        handler = ::ActiveRecord::Base.connection_handler
-        pools = handler.respond_to?(:each_connection_pool) ? handler.each_connection_pool : handler.all_connection_pools
-        pools.filter_map(&:active_connection?).select { |connection| connection.current_transaction.joinable? }
+          handler = ::ActiveRecord::Base.connection_handler
+          all = handler.respond_to?(:each_connection_pool) ? handler.each_connection_pool : handler.all_connection_pools
+          all.filter_map(&:active_connection?).select { |connection| connection.current_transaction.joinable? }
+        end
+
+        # Returns the id of the first job with each lock's name, among those of a transaction that is about to commit.
+        def first_jobs(transaction)
+          transaction.instance_variable_get(:@fencelock_jobs) || transaction.instance_variable_set(:@fencelock_jobs, {})
+        end
       end
 
-      def initialize(lock, connections)
+      # The block gets the watch after the last commit, or after the first rollback.
+      def initialize(lock, connections, &on_end)
         @lock = lock
         @uncommitted = connections.size
-        connections.each { |connection| connection.add_transaction_record(self) }
+        @on_end = on_end
+        connections.each { |connection| connection.add_transaction_record(Record.new(self, connection)) }
       end
 
-      # A job that waits for the last commit acquires its lock again when it is stored. If an error in another callback
-      # of the commit prevents that, the lock expires.
-      def before_committed!(*) = (@lock.stop_holding if (@uncommitted -= 1).zero?)
+      def committed? = @uncommitted.zero?
 
-      def committed!(**) = nil
+      # Whether the commit also brings an earlier job with the same lock. That job covers the whole transaction, even if
+      # a worker is so quick that its lock is free again.
+      def repeated? = @repeated
 
-      def rolledback!(**) = @lock.cancel
+      # Whether an error in another callback of the commit makes Rails skip the remaining ones.
+      def skipped? = @skipped
 
-      def trigger_transactional_callbacks? = true
+      def before_commit(transaction)
+        return unless @uncommitted == 1
+
+        @repeated = (TransactionWatch.first_jobs(transaction)[@lock.name] ||= @lock.id) != @lock.id
+      end
+
+      def commit(skipped:)
+        @skipped ||= skipped
+        finish if (@uncommitted -= 1).zero?
+      end
+
+      def finish
+        on_end = @on_end
+        @on_end = nil
+        on_end&.call(self)
+      end
+
+      # The methods that ActiveRecord calls on a record of a transaction.
+      class Record
+        def initialize(watch, connection)
+          @watch = watch
+          @connection = connection
+        end
+
+        def before_committed!(*) = @watch.before_commit(@connection.current_transaction)
+
+        def committed!(should_run_callbacks: true) = @watch.commit(skipped: !should_run_callbacks)
+
+        def rolledback!(**) = @watch.finish
+
+        def trigger_transactional_callbacks? = true
+      end
     end
     private_constant :TransactionWatch
   end

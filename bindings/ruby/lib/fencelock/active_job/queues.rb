@@ -1,0 +1,49 @@
+# frozen_string_literal: true
+
+require_relative "transaction_watch"
+
+module Fencelock
+  module ActiveJobLocks
+    # Tells when a job that is enqueued now becomes visible to workers: at once, or at the commit of a transaction.
+    # @api private
+    module Queues
+      # These adapters never store a job in the program's database. Any other adapter may.
+      OUTSIDE_DATABASE = %w[async backburner inline resque shoryuken sidekiq sneakers sucker_punch test].freeze
+      # The classes through which ActiveJob pushes to Sidekiq.
+      SIDEKIQ_WRAPPERS = %w[ActiveJob::QueueAdapters::SidekiqAdapter::JobWrapper Sidekiq::ActiveJob::Wrapper].freeze
+
+      class << self
+        def in_transaction? = TransactionWatch.open_connections.any?
+
+        # Whether the queue may be a table, to which a job belongs only once its transaction has committed.
+        def table?(job) = !OUTSIDE_DATABASE.include?(job.class.queue_adapter_name)
+
+        # Whether Rails or Sidekiq holds the job back until the open transaction has committed.
+        def defers?(job) = (rails_defers?(job) || sidekiq_defers?(job)) && in_transaction?
+
+        # Whether the program has called `Sidekiq.transactional_push!`, which sets the option `client_class`.
+        def sidekiq_defers?(job)
+          return false unless job.class.queue_adapter_name == "sidekiq"
+
+          SIDEKIQ_WRAPPERS.filter_map(&:safe_constantize).any? do |wrapper|
+            ![nil, ::Sidekiq::Client].include?(wrapper.get_sidekiq_options["client_class"])
+          end
+        end
+
+        private
+
+        # Rails 7.2 has :always, :never and :default for this setting, and Rails 8 has true and false.
+        def rails_defers?(job)
+          return false unless defined?(::ActiveJob::EnqueueAfterTransactionCommit)
+          return false unless job.is_a?(::ActiveJob::EnqueueAfterTransactionCommit)
+
+          case (setting = job.class.enqueue_after_transaction_commit)
+          when :default then ::ActiveJob::VERSION::MAJOR < 8 && job.queue_adapter.enqueue_after_transaction_commit?
+          else setting && setting != :never
+          end
+        end
+      end
+    end
+    private_constant :Queues
+  end
+end
