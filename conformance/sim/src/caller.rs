@@ -21,7 +21,6 @@ use self::passing::Passing;
 use self::sets::HeldSet;
 use crate::deployment::Handover;
 use crate::disturbance::Subject;
-use crate::faults::CONNECT_TIMEOUT;
 use crate::history::{Access, CallerId, Holding, Waiting};
 use crate::host::Process;
 use crate::ms;
@@ -561,12 +560,9 @@ impl Caller {
         {
             let subject = Subject { client: self.id.client, lock: &task.names[0], shard: None };
             let requests = u32::try_from(task.names.len()).unwrap_or(1) + u32::from(task.is_job());
-            let faults = || cx.io.disturbances.affecting(subject, self.called, now);
-            // The request that ends the pause is part of connecting, and can time out in an outage.
-            let asking = CONNECT_TIMEOUT * u32::from(faults().any(|it| !it.outage.is_zero()));
-            for pause in faults() {
+            for pause in cx.io.disturbances.affecting(subject, self.called, now) {
                 if pause.delays_acquires && pause.until <= now + AWAITED_PAUSE + SLACK {
-                    let last_try = asking + AWAITED_PAUSE + RESPONSE_TIMEOUT * requests;
+                    let last_try = AWAITED_PAUSE + RESPONSE_TIMEOUT * requests;
                     call.deadline = call.deadline.max(pause.until + last_try + SLACK);
                 }
             }

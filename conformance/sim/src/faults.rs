@@ -44,7 +44,7 @@ const SILENCE_TIME: Duration = ms(2_500);
 /// How long the login and the checks of a new connection take at most.
 const LOGIN_TIME: Duration = ms(200);
 /// The client's default limit for opening a connection, which includes its login.
-pub(crate) const CONNECT_TIMEOUT: Duration = ms(5_000);
+const CONNECT_TIMEOUT: Duration = ms(5_000);
 /// How long TCP's keepalive probes take to end a dead connection.
 const KEEPALIVE_TIME: Duration = ms(45_000);
 const BOTH_ENDS: &[Direction] = &[Direction::ToNode, Direction::ToClient];

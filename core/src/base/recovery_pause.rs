@@ -10,6 +10,9 @@ pub(crate) const LONGEST_DEFAULT_PAUSE: Duration = Duration::from_secs(10);
 /// A call waits for the default pause, instead of failing, if at most this much of it is left. That
 /// is the 1.1 s with which `lua/pause.lua` begins it, and a margin for the client's clock.
 pub(crate) const AWAITED_PAUSE: Duration = Duration::from_millis(1200);
+/// How long after the default pause's end the server may take to confirm it. After that, the cause of
+/// a delay is a silent server, and no longer the pause.
+pub(crate) const PAUSE_END_GRACE: Duration = Duration::from_millis(500);
 /// How soon a holder tries again to reach its server, so that it is back within the default pause.
 pub(crate) const RETURN_INTERVAL: Duration = Duration::from_millis(100);
 

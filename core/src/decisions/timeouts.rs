@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorDetail, ErrorKind};
+use crate::base::recovery_pause::PAUSE_END_GRACE;
 use crate::protocol::{Holder, Inspection, Obstacle, pause_error};
 
 /// How many characters of a label an error shows. Only another library's label can be longer.
@@ -45,6 +46,9 @@ pub(super) fn obstacle_error(obstacle: Obstacle, waited: Duration, now: Moment) 
             "its last holder's transaction is still open, or another waiter is first",
             "wait longer, or end the transaction that has called fencelock.check",
         ),
+        Obstacle::Pause(ends) if now > ends + PAUSE_END_GRACE => {
+            return Error::unavailable("the server did not answer in time");
+        }
         Obstacle::Pause(ends) => {
             let error = pause_error(ends.since(now));
             let what = format!("not acquired in {} s, as {}", seconds(waited), error.what());

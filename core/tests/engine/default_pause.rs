@@ -368,6 +368,25 @@ mod ci {
     }
 
     #[test]
+    fn connect_waits_for_the_first_pauses_of_a_new_cluster() {
+        let cluster = TestCluster::start(3, 0);
+        let has_paused = |server: &&TestServer| {
+            let stats: String =
+                redis::cmd("INFO").arg("commandstats").query(&mut server.connection()).unwrap();
+            let memos: Vec<String> =
+                redis::cmd("KEYS").arg("*pause:fl:w").query(&mut server.connection()).unwrap();
+            stats.contains("cmdstat_eval:") && !memos.is_empty()
+        };
+        drop(connect(&cluster.url()));
+        assert!(!cluster.primaries().iter().any(has_paused), "a settled cluster needs no node");
+        for server in cluster.primaries() {
+            redis::cmd("SCRIPT").arg("FLUSH").exec(&mut server.connection()).unwrap();
+        }
+        drop(connect(&cluster.url()));
+        assert!(cluster.primaries().iter().all(has_paused));
+    }
+
+    #[test]
     fn a_lease_and_a_marker_outlast_the_restart_of_their_cluster_node() {
         let cluster = TestCluster::start(3, 0);
         cluster.ignore_silence();

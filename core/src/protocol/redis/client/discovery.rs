@@ -12,6 +12,7 @@ use crate::base::log::log;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::numbered::Numbered;
+use crate::base::recovery_pause::RecoveryPause;
 use crate::base::url::Host;
 use crate::protocol::redis::command::Command;
 use crate::protocol::redis::connection::broken;
@@ -19,7 +20,7 @@ use crate::protocol::redis::errors;
 use crate::protocol::redis::resp::{Decoder, Received, Reply};
 use crate::protocol::redis::sentinel::{self, FAIL_OVER_CHANNELS, Primary};
 use crate::protocol::redis::server_info::{Kind, Name, ServerInfo};
-use crate::protocol::redis::slots;
+use crate::protocol::redis::{scripts, slots};
 use crate::protocol::{Address, Dial, Failure, unparsable_reply};
 
 /// If a Sentinel's TLS handshake takes longer than this, plain text is tried.
@@ -82,6 +83,12 @@ enum Awaiting {
     Subscription(usize),
     /// No command: the connection waits for fail-over announcements.
     Messages,
+    /// `HELLO`, which is sent together with the next two.
+    Role,
+    /// The default pause's script, which a primary lacks until its first pause is over.
+    PauseScript {
+        is_primary: bool,
+    },
     Slots,
 }
 
@@ -111,6 +118,9 @@ struct RunningQuery {
     unsent: Vec<u8>,
     /// The primary from `SENTINEL MASTERS`, kept until the Sentinel has confirmed its address.
     primary: Option<Primary>,
+    /// Whether a query of the slots also asks if the node has had its first pause.
+    asks_for_pause: bool,
+    is_new_primary: bool,
 }
 
 /// The queries in progress, by connection id.
@@ -124,11 +134,16 @@ pub(super) struct Discovery {
     pub(super) events: VecDeque<DiscoveryEvent>,
     /// The group to ask Sentinels for: the URL's, or else the one that the client has found.
     pub(super) group: Option<String>,
+    has_found_slots: bool,
+    /// Whether the first slot map came from a primary whose first recovery pause is still to come.
+    pub(super) has_found_new_primary: bool,
 }
 
 /// What a query does next after a reply.
 enum NextStep {
     Send(Awaiting, Command),
+    /// Waits for the reply to a command that was sent with an earlier one.
+    Await(Awaiting),
     Finish(QueryResult),
     ReportAndListen(QueryResult),
 }
@@ -142,6 +157,8 @@ impl Discovery {
             last: ConnectionId(u32::MAX),
             events: VecDeque::new(),
             group,
+            has_found_slots: false,
+            has_found_new_primary: false,
         }
     }
 
@@ -181,6 +198,9 @@ impl Discovery {
             decoder: Decoder::default(),
             unsent: Vec::new(),
             primary: None,
+            asks_for_pause: !self.has_found_slots
+                && self.config.url.recovery_pause == RecoveryPause::Short,
+            is_new_primary: false,
         };
         self.all.insert(self.last, running);
     }
@@ -223,8 +243,15 @@ impl Discovery {
         let result = match next {
             Ok(NextStep::Send(awaiting, command)) => {
                 running.awaiting = awaiting;
-                return command.write(&mut running.unsent);
+                command.write(&mut running.unsent);
+                if awaiting == Awaiting::Role {
+                    let mut script = Command::new("EVALSHA");
+                    script.arg(&scripts::pause(false).sha1).arg("0").write(&mut running.unsent);
+                    Command::new("CLUSTER").arg("SLOTS").write(&mut running.unsent);
+                }
+                return;
             }
+            Ok(NextStep::Await(awaiting)) => return running.awaiting = awaiting,
             Ok(NextStep::ReportAndListen(result)) => {
                 let (query, host) = (running.query, running.host.clone());
                 return self.events.push_back(DiscoveryEvent::Result {
@@ -233,7 +260,14 @@ impl Discovery {
                     result: Ok(result),
                 });
             }
-            Ok(NextStep::Finish(result)) => Ok(result),
+            Ok(NextStep::Finish(result)) => {
+                if running.query == Query::Slots
+                    && !std::mem::replace(&mut self.has_found_slots, true)
+                {
+                    self.has_found_new_primary = running.is_new_primary;
+                }
+                Ok(result)
+            }
             Err(error) if self.config.note_login_error(&error) && !running.is_second_try => {
                 return self.repeat(connection);
             }
@@ -349,6 +383,7 @@ impl RunningQuery {
             Query::Kind => (Awaiting::Hello, &["HELLO"]),
             Query::Primary | Query::NewPrimary => (Awaiting::Masters, &["SENTINEL", "MASTERS"]),
             Query::Switches => (Awaiting::Subscription(0), &["SUBSCRIBE", FAIL_OVER_CHANNELS[0]]),
+            Query::Slots if self.asks_for_pause => (Awaiting::Role, &["HELLO"]),
             Query::Slots => (Awaiting::Slots, &["CLUSTER", "SLOTS"]),
         };
         send_words(awaiting, words)
@@ -419,20 +454,32 @@ impl RunningQuery {
                 reply.into_result()?;
                 Ok(NextStep::ReportAndListen(QueryResult::Switch))
             }
-            Awaiting::Slots => {
-                // A refused login has already ended the query, so this one was accepted at first.
-                if let Reply::Error(error) = &reply
-                    && error.is_auth_error()
-                    && config.login()?.is_some()
-                {
-                    return Err(errors::expired_login(error));
-                }
-                let owners = slots::read(&reply.into_result()?, &self.host);
-                let owners = owners.ok_or_else(|| unparsable_reply("CLUSTER SLOTS"))?;
-                let reached = |(slots, host)| (slots, config.url.map_address(host));
-                Ok(NextStep::Finish(QueryResult::Slots(owners.into_iter().map(reached).collect())))
+            Awaiting::Role => {
+                let is_primary = ServerInfo::read(&reply).role == Some("master");
+                Ok(NextStep::Await(Awaiting::PauseScript { is_primary }))
             }
+            Awaiting::PauseScript { is_primary } => {
+                self.is_new_primary = is_primary
+                    && matches!(&reply, Reply::Error(error) if error.is_unknown_script());
+                Ok(NextStep::Await(Awaiting::Slots))
+            }
+            Awaiting::Slots => self.handle_slots(reply, config),
         }
+    }
+
+    /// Handles the reply to `CLUSTER SLOTS`.
+    fn handle_slots(&self, reply: Reply, config: &Config) -> Result<NextStep> {
+        // A refused login has already ended the query, so this one was accepted at first.
+        if let Reply::Error(error) = &reply
+            && error.is_auth_error()
+            && config.login()?.is_some()
+        {
+            return Err(errors::expired_login(error));
+        }
+        let owners = slots::read(&reply.into_result()?, &self.host);
+        let owners = owners.ok_or_else(|| unparsable_reply("CLUSTER SLOTS"))?;
+        let reached = |(slots, host)| (slots, config.url.map_address(host));
+        Ok(NextStep::Finish(QueryResult::Slots(owners.into_iter().map(reached).collect())))
     }
 
     /// Handles the reply to `HELLO` or `INFO`, which says what kind of server the host is.
