@@ -7,7 +7,7 @@ use super::Lock;
 use crate::base::error::{Error, Result};
 use crate::base::options::{ClientOptions, LockOptions, check_name};
 use crate::base::recovery_pause::RecoveryPause;
-use crate::base::url::{self, Url};
+use crate::base::url::{self, Slashes, Url};
 use crate::decisions::done_markers::{check_tick, job_lock_name, mark_of};
 use crate::decisions::lock_order::{check_count, order};
 use crate::decisions::periodic::periodic_marker_of;
@@ -32,6 +32,7 @@ pub(crate) struct LockDefaults {
     pub(crate) ttl: Duration,
     pub(crate) min_replicas: u32,
     pub(crate) recovery_pause: RecoveryPause,
+    pub(crate) slashes: Slashes,
 }
 
 /// Validates a URL and the options for it. The options get the URL's prefix, and the URL gets
@@ -45,6 +46,7 @@ pub(crate) fn parse_url(url: &str, options: &mut ClientOptions) -> Result<(Url, 
         ttl: url.default_ttl(),
         min_replicas: url.min_replicas(),
         recovery_pause: url.recovery_pause(),
+        slashes: url.slashes(),
     };
     Ok((url, defaults))
 }
@@ -87,6 +89,9 @@ impl Settings {
     pub(crate) fn check_lock(&self, Lock { name, options, .. }: &Lock) -> Result<()> {
         self.check_name(name)?;
         let checked = options.check().and_then(|()| {
+            // Only an acquire is refused, so that an operator can still see and free such a lock.
+            self.defaults.slashes.check("the name", name)?;
+            self.defaults.slashes.check("the prefix", &self.prefix)?;
             options.check_adoption(&self.prefix, name)?;
             if options.once.is_some() {
                 self.check_name(&mark_of(name))?;

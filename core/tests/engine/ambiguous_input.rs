@@ -143,3 +143,20 @@ fn a_certificate_has_one_limit_as_text_and_as_file(kind: Kind) {
     }
     std::fs::remove_dir_all(folder).unwrap();
 }
+
+#[test]
+fn a_path_is_no_name_where_names_are_nodes() {
+    for (url, name, is_valid) in [
+        ("zookeeper://h", "a/b", true),
+        ("zookeeper://h?prefix=a/", "b", true),
+        ("zookeeper://h/a/b?layout=kazoo", "c", true),
+        ("redis://h", "/a", true),
+        ("zookeeper://h", "/a", false),
+        ("zookeeper://h?prefix=/a/", "b", false),
+        ("zookeeper://h?layout=curator", "a/b", false),
+        ("zookeeper://h?prefix=a/&layout=kazoo", "b", false),
+    ] {
+        let client = Client::lazy(url, ClientOptions::new()).unwrap();
+        assert_eq!(client.lock(name).check().is_ok(), is_valid, "{url} {name}");
+    }
+}

@@ -190,7 +190,7 @@ fn read_query(query: &str, parsed: &mut EmbeddedUrl) -> Result<()> {
             "mode" if matches!(parsed.location, Location::File(_)) => &mut mode,
             _ => {
                 return Err(Error::invalid(
-                    format!("the URL's parameter {name:?} is unknown"),
+                    format!("{} is unknown", super::query::describe_parameter(query, name)),
                     "known parameters are prefix, and mode (private or group) with file:; a store \
                      without a server has no database, user, password or TLS",
                 ));

@@ -114,8 +114,12 @@ fn read_query(query: &str, parsed: &mut KubernetesUrl) -> Result<()> {
     let mut seen: Vec<&str> = Vec::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let invalid =
-            |what, advice| Error::invalid(format!("the URL's parameter {name:?} {what}"), advice);
+        let invalid = |what, advice| {
+            Error::invalid(
+                format!("{} {what}", super::query::describe_parameter(query, name)),
+                advice,
+            )
+        };
         if seen.contains(&name) {
             return Err(invalid("is given twice", "give it only once"));
         }

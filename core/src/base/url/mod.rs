@@ -16,6 +16,7 @@ mod password_file;
 mod postgres;
 mod query;
 mod redis;
+mod slashes;
 mod text;
 #[cfg(any(feature = "zookeeper", not(target_family = "wasm")))]
 mod zookeeper;
@@ -42,6 +43,7 @@ pub(crate) use self::postgres::PostgresUrl;
 #[cfg(feature = "postgres")]
 pub(crate) use self::postgres::{Binding, CertMode, Environment, SslMode};
 pub(crate) use self::redis::{Address, Login, RedisUrl};
+pub(crate) use self::slashes::Slashes;
 #[cfg(any(feature = "zookeeper", not(target_family = "wasm")))]
 pub(crate) use self::zookeeper::{Access, Layout, ZooKeeperUrl};
 
@@ -181,6 +183,15 @@ impl Url {
             Self::Kubernetes(_) => name == "service_account",
         };
         is_of_backend || !matches!(parameters::read(name, ""), Ok(None))
+    }
+
+    /// Where a lock's name and the prefix may have a slash.
+    pub(crate) fn slashes(&self) -> Slashes {
+        match self {
+            #[cfg(any(feature = "zookeeper", not(target_family = "wasm")))]
+            Self::ZooKeeper(url) => url.slashes,
+            _ => Slashes::Anywhere,
+        }
     }
 
     /// The TTL of a lock whose options give none.
@@ -380,6 +391,12 @@ fn parse_host(text: &str, default_port: u16, form: &'static str) -> Result<Host>
         // Host names are case-insensitive.
         (decode(host)?.to_ascii_lowercase(), port)
     };
+    if host.contains(['=', ';']) {
+        return Err(Error::invalid(
+            "the URL has = or ; in a host, as a connection string would",
+            form,
+        ));
+    }
     if host.contains(char::is_whitespace) {
         return Err(Error::invalid(
             "the URL has a space in or beside a host",

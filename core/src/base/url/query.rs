@@ -14,6 +14,17 @@ const SEPARATORS: &str = "write ? before the first parameter, and & before each 
 /// a password.
 pub(super) fn check(url: &str) -> Result<()> {
     let (place, query) = url.split_once('?').unwrap_or((url, ""));
+    if has_misplaced_password(place, &[',', ';', ' ', '&'])
+        || has_misplaced_password(query, &[',', ';', ' '])
+    {
+        return Err(Error::invalid(
+            "this is no URL but a connection string, with password= behind a comma, a semicolon or \
+             a space",
+            "write rediss://:PASSWORD@HOST:PORT for Redis with ssl=True, or \
+             postgres://USER:PASSWORD@HOST/DATABASE, with / ? # @ : % in the password as %2F %3F %23 \
+             %40 %3A %25",
+        ));
+    }
     if query.contains('?') {
         return Err(Error::invalid("the URL has a second ?", SEPARATORS));
     }
@@ -45,6 +56,30 @@ pub(super) fn check(url: &str) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Whether `password=` follows one of these separators. The password would become part of a host, a
+/// path or a prefix, which messages show.
+fn has_misplaced_password(text: &str, separators: &[char]) -> bool {
+    let mut names = text.split(separators).skip(1).filter_map(|part| Some(part.split_once('=')?.0));
+    names
+        .any(|name| ["password", "pwd"].iter().any(|known| name.trim().eq_ignore_ascii_case(known)))
+}
+
+/// Returns how an error names this parameter of a query. Text that may be a part of a password is not
+/// quoted: one without `=`, with odd characters, behind a password, or before an `@`.
+pub(super) fn describe_parameter(query: &str, name: &str) -> String {
+    let before = query.split('&').map(split).take_while(|(other, _)| *other != name);
+    let is_safe =
+        query.split('&').any(|pair| pair.split_once('=').is_some_and(|(it, _)| it == name))
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte))
+            && !query.contains('@')
+            && !before.into_iter().any(|(other, _)| normalize_name(other).contains("pass"));
+    if is_safe {
+        format!("the URL's parameter {name:?}")
+    } else {
+        "a parameter of the URL (an & or ? in a password is written as %26 or %3F)".to_owned()
+    }
 }
 
 /// Whether a URL has a space anywhere but in its prefix, where every backend allows one.
@@ -93,6 +128,33 @@ fn check_prefix(value: &str, is_jdbc: bool) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use crate::base::url::parse;
+
+    #[test]
+    fn no_error_or_description_shows_the_password_of_a_mistyped_url() {
+        let endings = [
+            ",password=hunter2,ssl=True",
+            ";Password=hunter2",
+            "/0 password=hunter2",
+            "/0&password=hunter2",
+            ",key=hunter2",
+            "?prefix=a,password=hunter2",
+            "?password:hunter2",
+            "?hunter2",
+            "?password=a&hunter2",
+            "?password=a&hunter2=",
+        ];
+        for start in
+            ["", "rediss://", "unix:///", "postgres://", "zookeeper://", "kubernetes://", "file:"]
+        {
+            // A path may have any other text.
+            let is_path = matches!(start, "file:" | "unix:///");
+            for ending in endings.iter().filter(|it| !(is_path && it.contains("key="))) {
+                let url = format!("{start}host:1{ending}");
+                let error = parse(&url).expect_err(&url).to_string();
+                assert!(!error.contains("hunter2"), "{url}: {error}");
+            }
+        }
+    }
 
     #[test]
     fn a_parameter_that_the_prefix_has_swallowed_is_found() {

@@ -512,7 +512,7 @@ fn parse_query(
                 apply_foreign_tls(parsed, scheme, &about_tls)?;
                 continue;
             }
-            None => return Err(unknown_parameter(given, &seen)),
+            None => return Err(unknown_parameter(query, given)),
         };
         // Each `addr` names another host, and `UrlValues` checks whether the groups agree.
         if seen.contains(&name) && !matches!(name, "addr" | "master") {
@@ -556,7 +556,7 @@ fn parse_query(
             "announced" => parsed.announced = parse_announced(&value)?,
             _ if set_login(parsed, name, &value)? => {}
             _ if set_tls(&mut parsed.tls, name, &value)? => {}
-            _ => return Err(unknown_parameter(given, &seen)),
+            _ => return Err(unknown_parameter(query, given)),
         }
     }
     Ok(())
@@ -584,16 +584,9 @@ fn has_trailing_db_number(name: &str, value: &str) -> bool {
         && !parameters::normalize_name(name).contains("name")
 }
 
-fn unknown_parameter(name: &str, seen: &[&str]) -> Error {
-    // Don't quote the name after a password parameter: if the password has an unescaped &, this
-    // "parameter" is the rest of it.
-    let which = if seen.iter().any(|name| name.contains("pass")) {
-        "the URL has an unknown parameter (an & in a password is written as %26)".into()
-    } else {
-        format!("the URL's parameter {name:?} is unknown")
-    };
+fn unknown_parameter(query: &str, name: &str) -> Error {
     Error::invalid(
-        which,
+        format!("{} is unknown", super::query::describe_parameter(query, name)),
         "known parameters are db, prefix, min_replicas, fence_retention, recovery_pause, \
          protocol, username, password, password_file, master, announced, sentinel_… and tls_…; \
          see docs/reference/urls.md",

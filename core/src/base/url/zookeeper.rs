@@ -3,8 +3,8 @@
 use std::fmt;
 
 use super::parameters::normalize_name;
-use super::query::has_stray_space;
-use super::{ESCAPE_ADVICE, Host, Secret, decode, parse_hosts, set_tls, write_hosts};
+use super::query::{describe_parameter, has_stray_space};
+use super::{ESCAPE_ADVICE, Host, Secret, Slashes, decode, parse_hosts, set_tls, write_hosts};
 use crate::base::error::{Error, Result};
 use crate::base::tls::TlsOptions;
 
@@ -42,6 +42,7 @@ pub(crate) struct ZooKeeperUrl {
     pub(crate) access: Access,
     /// How nodes are named, and so which other library can share the locks.
     pub(crate) layout: Layout,
+    pub(crate) slashes: Slashes,
     pub(crate) prefix: Option<String>,
     /// Whether to use TLS (`zookeeper+tls://`).
     pub(crate) encrypted: bool,
@@ -94,6 +95,7 @@ pub(super) fn parse(url: &str) -> Result<Option<ZooKeeperUrl>> {
         access: if login.is_some() { Access::Creator } else { Access::Open },
         login,
         layout: Layout::default(),
+        slashes: Slashes::NotFirst,
         prefix: None,
         encrypted,
         tls: TlsOptions::default(),
@@ -170,13 +172,16 @@ fn read_query(query: &str, parsed: &mut ZooKeeperUrl) -> Result<()> {
             _ if set_tls(&mut parsed.tls, name, &value)? => {}
             _ => {
                 return Err(Error::invalid(
-                    format!("the URL's parameter {name:?} is unknown"),
+                    format!("{} is unknown", describe_parameter(query, name)),
                     "known parameters are prefix, layout, acl, and tls_ca, tls_cert, tls_key, \
                      tls_server_name, tls_check_hostname, tls_min_version, \
                      danger_accept_invalid_certs with zookeeper+tls://",
                 ));
             }
         }
+    }
+    if seen.contains(&"layout") {
+        parsed.slashes = Slashes::Nowhere;
     }
     Ok(())
 }

@@ -190,12 +190,12 @@ fn read_query(
             continue;
         }
         let Some(name) = table::find(name) else {
-            // With an @ after the ?, the name may be part of a password.
-            let what = if query.contains('@') { "a parameter" } else { &format!("{name:?}") };
             return Err(Error::invalid(
-                format!("fencelock does not know {what} of the URL"),
-                "leave it out (docs/reference/libpq.md lists the parameters), and write a ? \
-                 in a password as %3F",
+                format!(
+                    "fencelock does not know {}",
+                    super::query::describe_parameter(query, name)
+                ),
+                "leave it out; docs/reference/libpq.md lists the parameters",
             ));
         };
         match (name, value.as_str()) {
