@@ -111,7 +111,7 @@ jobs:
       - run: scripts/release/dist.sh static
       - run: scripts/release/test-static.sh
       - run: docker build --file bindings/cli/Dockerfile --tag localhost/fencelock dist
-      - run: docker run --rm localhost/fencelock run a --url memory:test -- /fencelock --version
+      - run: docker run --rm localhost/fencelock run a --url file:/dev/shm/locks -- /fencelock --version
       - uses: actions/upload-artifact@v7
         with: { name: "static-${{ matrix.runner }}", path: dist, overwrite: true }
 

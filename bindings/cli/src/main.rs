@@ -1,5 +1,6 @@
 //! `fencelock`: locks for the shell, and a tool for operators.
 
+mod arguments;
 mod conditions;
 mod doctor;
 mod duration;
@@ -27,7 +28,7 @@ use std::time::Duration;
 use clap::error::{ContextKind, ContextValue};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use fencelock::blocking::Client;
-use fencelock::{ClientOptions, Error};
+use fencelock::{ClientOptions, Error, ErrorKind};
 use tracing::subscriber::NoSubscriber;
 
 use crate::exit::Failure;
@@ -77,7 +78,7 @@ enum Command {
 
 /// The help of `--url`. In a doc comment, rustdoc would demand brackets around the URL.
 const URL_HELP: &str = "The server, such as redis://host:6379/0, postgres://user@host/database or \
-    file:PATH. Other users can see a password here, so set FENCELOCK_URL instead";
+    file:PATH. Other users can see a password here while the program starts, so prefer FENCELOCK_URL";
 
 /// Where the locks are.
 #[derive(Args, Debug)]
@@ -93,6 +94,18 @@ struct Server {
 }
 
 impl Server {
+    /// Returns the URL. A store in memory is refused, as each call of this program would have its own.
+    fn url(&self) -> Result<String, Error> {
+        let url = fencelock::resolve_url(self.url.as_deref())?;
+        if url.get(..7).is_some_and(|scheme| scheme.eq_ignore_ascii_case("memory:")) {
+            return Err(Error::from_kind(ErrorKind::InvalidArgument).with_text(
+                "only its own process sees the locks of memory:, so this command would exclude \
+                 nobody; give a server, or for one host file:PATH",
+            ));
+        }
+        Ok(url)
+    }
+
     fn options(&self) -> ClientOptions {
         let timeout = self.timeout;
         ClientOptions::new().connect_timeout(timeout).response_timeout(timeout)
@@ -105,36 +118,35 @@ impl Server {
     /// As [`Self::connect`], but connects at the first use, so the server may be down for now.
     fn connect_lazily(&self) -> Result<Client, Error> {
         self.log(Shown::Trust);
-        Client::lazy(&fencelock::resolve_url(self.url.as_deref())?, self.options())
+        Client::lazy(&self.url()?, self.options())
     }
 
     /// Connects a read-only client, which neither creates nor migrates the store.
     fn observe(&self) -> Result<Client, Error> {
         self.log(Shown::Trust);
-        Client::connect_with(
-            &fencelock::resolve_url(self.url.as_deref())?,
-            self.options().observer(),
-        )
+        Client::connect_with(&self.url()?, self.options().observer())
     }
 
     /// As [`Self::observe`], but connects at the first use, so the server may be down for now.
     fn observe_lazily(&self) -> Result<Client, Error> {
         self.log(Shown::Trust);
-        Client::lazy(&fencelock::resolve_url(self.url.as_deref())?, self.options().observer())
+        Client::lazy(&self.url()?, self.options().observer())
     }
 
-    /// Returns the server as a client names it. The warnings about the URL are left to the client that
-    /// does the work.
-    fn name(&self) -> Result<String, Error> {
+    /// Runs a step without its warnings about the URL, which are left to the client that does the work.
+    fn quietly<T>(&self, step: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
         self.log(Shown::Trust);
-        tracing::subscriber::with_default(NoSubscriber::new(), || {
-            Ok(self.observe_lazily()?.server())
-        })
+        tracing::subscriber::with_default(NoSubscriber::new(), step)
+    }
+
+    /// Returns the server as a client names it.
+    fn name(&self) -> Result<String, Error> {
+        self.quietly(|| Ok(self.observe_lazily()?.server()))
     }
 
     /// Whether the URL names a `file:` store that does not exist yet.
     fn is_file_missing(&self) -> Result<bool, Error> {
-        let is_file = fencelock::resolve_url(self.url.as_deref())?.starts_with("file:");
+        let is_file = self.url()?.starts_with("file:");
         Ok(is_file && store::missing_file(&self.name()?).is_some())
     }
 
@@ -142,18 +154,17 @@ impl Server {
     /// A missing file gets only a warning: a monitor may start before the first client.
     fn check_store(&self) -> Result<(), Failure> {
         let server = self.name()?;
-        let Some(notice) = store::describe_missing(&server) else { return Ok(()) };
-        let what = match store::missing_file(&server) {
-            Some(path) if Path::new(path).parent().is_some_and(Path::is_dir) => {
-                output::print_notice(&notice);
-                return Ok(());
-            }
-            Some(path) => {
-                format!("the folder of {path} does not exist; check the URL, or create it")
-            }
-            None => notice,
+        let (Some(path), Some(notice)) =
+            (store::missing_file(&server), store::describe_missing(&server))
+        else {
+            return Ok(());
         };
-        Err(Failure::new(exit::USAGE, what))
+        if !Path::new(path).parent().is_some_and(Path::is_dir) {
+            let what = format!("the folder of {path} does not exist; check the URL, or create it");
+            return Err(Failure::new(exit::USAGE, what));
+        }
+        output::print_notice(&notice);
+        Ok(())
     }
 
     /// Starts the log, which shows everything with `--verbose`.
@@ -165,7 +176,7 @@ impl Server {
     /// timeout.
     fn connect_within(&self, limit: Option<Duration>) -> Result<Client, Error> {
         self.log(Shown::Trust);
-        let url = fencelock::resolve_url(self.url.as_deref())?;
+        let url = self.url()?;
         let limit = limit.filter(|limit| !limit.is_zero()).unwrap_or(self.timeout);
         let options = self.options().connect_timeout(limit.min(self.timeout));
         Client::connect_with(&url, options)
@@ -188,12 +199,14 @@ fn main() -> ExitCode {
         Ok(program) => program,
         Err(mut error) => {
             correct_tip(&mut error);
+            arguments::hide_in_error(&mut error);
             let code = if error.use_stderr() { exit::USAGE } else { 0 };
             // If printing fails, there is nowhere to report that.
             let _ = error.print();
             return code.into();
         }
     };
+    arguments::erase_url();
     let done = match program.command {
         Command::Run(run) => run.execute(),
         Command::Ls(ls) => ls.execute(),

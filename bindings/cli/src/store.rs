@@ -11,11 +11,7 @@ pub(crate) fn missing_file(server: &str) -> Option<&str> {
     })
 }
 
-/// Returns the notice for a file or a `memory:` in which no other client can have a lock.
+/// Returns the notice for a `file:` store that does not exist yet.
 pub(crate) fn describe_missing(server: &str) -> Option<String> {
-    if server.starts_with("memory:") {
-        let what = "only its own process sees the locks of memory:; give a server or a file";
-        return Some(what.to_owned());
-    }
     missing_file(server).map(|path| format!("the store {path} does not exist yet; check the URL"))
 }

@@ -181,9 +181,7 @@ def test_the_command_of_a_stalled_run_is_killed_before_the_lock_expires(
 
 def test_once_every_runs_the_job_once_in_each_period(workdir: Path) -> None:
     once = ["run", "report", "--once-every", "1h", "--", "sh", "-c"]
-    # A killed job is run again; a failed job counts as done.
-    assert fencelock(*once, "kill -9 $$").returncode == 137
-    assert fencelock(*once, "echo ran; exit 5").stdout == "ran\n"
+    assert fencelock(*once, "echo ran").stdout == "ran\n"
     again = [fencelock(*once, "echo ran") for _ in range(3)]
     assert [(run.returncode, run.stdout) for run in again] == [(0, "")] * 3
     # A new period begins after half the interval, regardless of the wall clock.
@@ -194,8 +192,9 @@ def test_once_every_runs_the_job_once_in_each_period(workdir: Path) -> None:
     assert time.monotonic() - begun > 0.45
 
 
-def test_done_on_success_retries_a_job_until_it_succeeds() -> None:
-    once = ["run", "report", "--once-every", "1h", "--done-on-success", "--"]
+@pytest.mark.parametrize("others", [[], ["--done-on-success"]])
+def test_once_every_retries_a_job_until_it_succeeds(others: list[str]) -> None:
+    once = ["run", "report", "--once-every", "1h", *others, "--"]
     assert fencelock(*once, "./missing").returncode == 127
     scripts = ["exit 1", "exit 75", "kill -9 $$", "exit 0", "exit 1"]
     runs = [fencelock(*once, "sh", "-c", f"echo ran; {script}") for script in scripts]

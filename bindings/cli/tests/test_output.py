@@ -93,19 +93,6 @@ def test_ls_fails_if_its_output_cannot_be_written(workdir: Path) -> None:
     assert (done.returncode, "No space left" in done.stderr) == (74, True)
 
 
-@pytest.mark.parametrize("name", ["nightly-job", "-x", "printenv"])
-def test_the_name_may_follow_the_separator(name: str) -> None:
-    done = fencelock("run", "-n", "--", name, "printenv", "FENCELOCK_NAME")
-    assert (done.returncode, done.stdout, done.stderr) == (0, f"{name}\n", "")
-
-
-@pytest.mark.parametrize("words", ["run $EMPTY -- env true", "run -n $EMPTY -- env true"])
-def test_a_program_that_an_empty_variable_makes_the_name_gets_a_warning(words: str) -> None:
-    done = subprocess.run(f"{PROGRAM} {words}", shell=True, capture_output=True, text=True)
-    assert (done.returncode, "quotes" in done.stderr) == (0, True)
-    assert fencelock("run", "env", "--", "true").stderr == ""
-
-
 def test_a_list_that_is_cut_says_so_in_a_pipe(start: Start) -> None:
     for name in "abc":
         start("run", name, "--", "sleep", "600")

@@ -77,7 +77,7 @@ def test_an_unavailable_server_is_recorded() -> None:
 
 
 def test_a_job_that_was_done_elsewhere_is_no_success_here() -> None:
-    fencelock("run", "a", "--once-every", "1h", "--", "false")
+    fencelock("run", "a", "--once-every", "1h", "--", "true")
     fencelock(*RUN, "--once-every", "1h", "--", "true")
     has_ended("done", 0)
     assert value("last_success_timestamp_seconds") is None

@@ -124,7 +124,3 @@ def test_zookeeper_reports_its_version_and_a_cut_ttl() -> None:
     assert (cut.returncode, "which is unsafe" in cut.stdout) == (is_unsafe, is_unsafe)
     assert "cuts a TTL of " in cut.stdout and "maxSessionTimeout=7200000" in cut.stdout
     assert "does not cut" in whole.stdout and not doctor_errors(whole)
-
-
-def test_a_store_in_memory_gets_a_warning() -> None:
-    assert "warning  only its own process sees" in doctor("memory:").stdout

@@ -122,24 +122,10 @@ def test_max_hold_ends_the_command(stage: Stage) -> None:
     assert "--max-hold" in Path("said").read_text()
 
 
-@pytest.mark.parametrize(
-    ("code", "is_done"),
-    [(0, True), (130, True), (256, True), (2**32 - 1, True), (0xC0000005, False)],
-)
-def test_the_exit_code_is_whole_and_only_a_crash_leaves_the_job_undone(
-    stage: Stage, code: int, is_done: bool
-) -> None:
+@pytest.mark.parametrize("code", [0, 1, 256, 0xC0000005])
+def test_the_exit_code_is_whole_and_only_0_is_done(stage: Stage, code: int) -> None:
     shell = stage.shell()
     shell.start("fencelock run job --once-every 1h -- actor command")
-    stage.meet("command").send(f"exit {code}")
-    assert shell.code() == code
-    assert bool(show("job:done")["holders"]) == is_done
-
-
-@pytest.mark.parametrize("code", [0, 1, 256])
-def test_with_done_on_success_only_code_0_is_done(stage: Stage, code: int) -> None:
-    shell = stage.shell()
-    shell.start("fencelock run job --once-every 1h --done-on-success -- actor command")
     stage.meet("command").send(f"exit {code}")
     assert shell.code() == code
     assert bool(show("job:done")["holders"]) == (code == 0)

@@ -93,11 +93,9 @@ fn check_pause(ttl: Option<Duration>, pause: Option<Duration>) -> Option<Finding
 }
 
 fn check_store_exists(server: &str) -> Option<Finding> {
-    if let Some(path) = crate::store::missing_file(server) {
-        let remedy = "check the URL; the first client creates the file";
-        return Some(warning(format!("{path} does not exist yet"), remedy));
-    }
-    crate::store::describe_missing(server).map(|notice| warning(notice, ""))
+    let path = crate::store::missing_file(server)?;
+    let remedy = "check the URL; the first client creates the file";
+    Some(warning(format!("{path} does not exist yet"), remedy))
 }
 
 impl Doctor {
@@ -109,12 +107,13 @@ impl Doctor {
             client.server(),
             format_latency(begun.elapsed())
         ))];
-        let url = fencelock::resolve_url(self.server.url.as_deref())?;
+        let url = self.server.url()?;
         let is_postgres = client.server().starts_with("postgres:");
         let is_kubernetes = client.server().starts_with("kubernetes");
         let is_zookeeper = client.server().starts_with("zookeeper");
         let user_ttl = self.ttl.unwrap_or(DEFAULT_TTL);
         let pause = client.recovery_pause();
+        let pause_kind = self.server.quietly(|| Ok(Pause::of(&self.server.connect_lazily()?)))?;
         let mut ttl = pause.unwrap_or(DEFAULT_TTL).min(DEFAULT_TTL);
         let mut has_store = crate::store::missing_file(&client.server()).is_none();
         findings.extend(check_pause(self.ttl, pause));
@@ -134,7 +133,7 @@ impl Doctor {
                     } else if is_zookeeper {
                         zookeeper::check_server(server, &info, user_ttl)
                     } else {
-                        redis::check_server(server, &info, Pause::of(&url, pause))
+                        redis::check_server(server, &info, pause_kind)
                     });
                     findings.extend(check_clock(&info));
                     if is_postgres {

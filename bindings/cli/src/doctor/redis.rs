@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use fencelock::blocking::Client;
 use fencelock::{Eviction, eviction, hazard};
 
 use super::{Finding, Info, Level, error_finding, ok_finding, warning};
@@ -20,16 +21,12 @@ pub(super) enum Pause {
 }
 
 impl Pause {
-    /// `length` is the client's `recovery_pause`, which it lacks both by default and for a zero.
-    pub(super) fn of(url: &str, length: Option<Duration>) -> Self {
-        let query = url.split_once('?').unwrap_or_default().1;
-        let mut names = query.split('&').filter_map(|pair| Some(pair.split_once('=')?.0));
-        let is_pause =
-            |name: &str| name.replace(['_', '-'], "").eq_ignore_ascii_case("recoverypause");
-        match length {
+    /// `client` must be no observer, which makes no default pause.
+    pub(super) fn of(client: &Client) -> Self {
+        match client.recovery_pause() {
             Some(length) => Self::Chosen(length),
-            None if names.any(is_pause) => Self::Off,
-            None => Self::Default,
+            None if client.makes_recovery_pause() => Self::Default,
+            None => Self::Off,
         }
     }
 }
@@ -117,7 +114,7 @@ pub(super) fn check_server(server: &str, info: &Info<'_>, pause: Pause) -> Vec<F
 fn check_eviction(info: &Info<'_>) -> Finding {
     match eviction(info.0) {
         Eviction::Never => ok_finding("the server never evicts locks".to_owned()),
-        Eviction::By(policy) if policy.starts_with("volatile-") => ok_finding(format!(
+        Eviction::Volatile(policy) => ok_finding(format!(
             "leases and done markers outlast eviction by {policy}; only a drop-in's lock with a \
              fixed expiry needs noeviction"
         )),
@@ -215,8 +212,10 @@ mod tests {
 
     #[test]
     fn a_server_needs_the_pause_or_persistence() {
-        assert_eq!(Pause::of("redis://h?db=1", None), Pause::Default);
-        let off = Pause::of("redis://h?db=1&recoveryPause=0", None);
+        let pause_of =
+            |url| Pause::of(&Client::lazy(url, fencelock::ClientOptions::new()).unwrap());
+        assert_eq!(pause_of("redis://h?db=1"), Pause::Default);
+        let off = pause_of("redis://h?db=1&recoveryPause=0");
         assert_eq!(problems(SAFE, off), [Level::Warning]);
         assert_eq!(problems(&SAFE.replace("aof_enabled:1", "aof_enabled:0"), off), [Level::Error]);
     }

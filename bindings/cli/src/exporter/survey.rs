@@ -164,11 +164,9 @@ impl Surveyor {
         let mut verdict = Some(false);
         for (_, info) in &reports {
             match eviction(info) {
-                // Clients rebuild the leases that such a policy evicts.
-                Eviction::By(policy) if policy.starts_with("volatile-") => {}
                 Eviction::By(_) => return Some(true),
                 Eviction::Untold => verdict = None,
-                Eviction::Never => {}
+                Eviction::Never | Eviction::Volatile(_) => {}
             }
         }
         verdict

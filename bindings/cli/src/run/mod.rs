@@ -97,12 +97,11 @@ pub(crate) struct Run {
     /// hosts. Skip it at once if it is not due, or still runs. After a failure, the next run repeats it
     #[arg(long, value_name = "TIME", value_parser = duration::parse, conflicts_with_all = ["shared", "slots", "wait", "once_every"])]
     every: Option<Duration>,
-    /// Like --every, but wait for a run that is in progress, and take it over if its host dies. For
-    /// hosts whose schedules are aligned
+    /// Like --every, but wait for a run that is in progress, and take it over if it fails or its host
+    /// dies. For hosts whose schedules are aligned
     #[arg(long, value_name = "TIME", value_parser = duration::parse_once_every, conflicts_with_all = ["shared", "slots"])]
     once_every: Option<Duration>,
-    /// With --once-every, count the job as done only if the command exits with 0, so that the next
-    /// run retries a failed one. By default, a command that fails by itself is done, too
+    /// With --once-every, count the job as done only if the command exits with 0. That is the default
     #[arg(long, requires = "once_every", conflicts_with_all = ["shared", "slots"])]
     done_on_success: bool,
     /// What `fencelock show` and `ls` show of the holder; by default the host's name
@@ -153,30 +152,18 @@ enum Event {
 }
 
 impl Run {
-    /// Whether the lock's name precedes `--`, if there is one.
-    fn has_name_before_separator(mut words: Vec<OsString>) -> bool {
-        let Some(end) = words.iter().position(|word| word == "--") else { return true };
+    /// Refuses a call without a name before `--`. With an empty variable, `run $NAME -- sudo job` is
+    /// `run -- sudo job`, which would run `job` under the lock `sudo`.
+    fn check_name_before_separator() -> Result<(), Failure> {
+        let mut words: Vec<_> = std::env::args_os().collect();
+        let Some(end) = words.iter().position(|word| word == "--") else { return Ok(()) };
         words.truncate(end);
         words.push("command".into());
-        Program::try_parse_from(words).is_ok()
-    }
-
-    /// Warns if the lock's name may be the command's first word. With an empty variable,
-    /// `run $NAME -- sudo job` is the same as `run -- sudo job`, which runs `job` under the lock `sudo`.
-    fn warn_of_missing_name(&self) {
-        let folders = std::env::var_os("PATH").unwrap_or_default();
-        let is_program =
-            || std::env::split_paths(&folders).any(|folder| folder.join(&self.name).is_file());
-        if !Self::has_name_before_separator(std::env::args_os().collect())
-            && self.command.first().is_some_and(|program| *program != *self.name)
-            && is_program()
-        {
-            print_notice(&format!(
-                "the lock's name is {:?}, which is also a program; if a variable before -- was \
-                 empty, write it in quotes, and otherwise put the name before --",
-                self.name
-            ));
-        }
+        Program::try_parse_from(words).map(drop).map_err(|_| {
+            let what = "no lock's name comes before --; write fencelock run NAME -- COMMAND, and a \
+                        variable for the name in quotes";
+            Failure::new(USAGE, what)
+        })
     }
 
     pub(crate) fn execute(self) -> Result<u8, Failure> {
@@ -186,7 +173,7 @@ impl Run {
         }
         // Install the signal handlers first, so that a signalled run still records its outcome.
         let (sender, events) = signals::events()?;
-        self.warn_of_missing_name();
+        Self::check_name_before_separator()?;
         let begin = |file| Metrics::begin(file, &self.name);
         let mut metrics = self.metrics.as_deref().map(begin).transpose()?;
         let ending =
@@ -422,7 +409,11 @@ impl Run {
         if let Some(foreground) = foreground {
             foreground.restore();
         }
-        if self.once_every.or(self.every).is_some() && self.counts_as_done(&outcome) {
+        // After a failure, the next run of this period has to repeat the job.
+        if self.once_every.or(self.every).is_some()
+            && outcome.code() == 0
+            && !outcome.was_terminated
+        {
             lease.mark_done_with(None)?;
         }
         match lease.release() {
@@ -436,16 +427,6 @@ impl Run {
             }
             _ => Ok(outcome),
         }
-    }
-
-    /// Whether the other runs of this period skip the job. A command that was killed is always run
-    /// again. With `--once-every` alone, one that failed by itself is not: an operator decides
-    /// whether to repeat it.
-    fn counts_as_done(&self, outcome: &supervisor::Outcome) -> bool {
-        let code = outcome.code();
-        let needs_success = self.done_on_success || self.every.is_some();
-        let has_finished = if needs_success { code == 0 } else { system::is_normal_exit(code) };
-        has_finished && !outcome.was_terminated
     }
 }
 

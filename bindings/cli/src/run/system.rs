@@ -36,11 +36,6 @@ pub(super) fn is_signalled(code: u32) -> bool {
     signal_in(code).is_some()
 }
 
-/// Whether the exit code shows that the command exited by itself, and not by a signal.
-pub(super) fn is_normal_exit(code: u32) -> bool {
-    code < SIGNALLED.into()
-}
-
 /// The code for `main` to return.
 pub(super) fn exit_with(code: u32) -> u8 {
     u8::try_from(code).unwrap_or(u8::MAX)

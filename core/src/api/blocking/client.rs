@@ -273,6 +273,12 @@ impl Client {
         self.0.shared.settings.defaults.recovery_pause.fixed_length()
     }
 
+    /// Whether the client makes any recovery pause, for `fencelock doctor`.
+    #[doc(hidden)]
+    pub fn makes_recovery_pause(&self) -> bool {
+        self.0.shared.settings.defaults.recovery_pause.longest().is_some()
+    }
+
     /// As [`crate::Client::lock_all`].
     pub fn lock_all(&self, locks: impl IntoIterator<Item = Lock>) -> Locks {
         let mut locks = locks.into_iter();

@@ -6,7 +6,9 @@
 pub enum Eviction<'a> {
     /// The server never evicts keys.
     Never,
-    /// The server evicts keys, by this policy.
+    /// The server evicts only keys that have an expiry, by this policy. Leases outlast that.
+    Volatile(&'a str),
+    /// The server evicts any key, by this policy.
     By(&'a str),
     /// The server does not report its policy, like many hosted servers.
     Untold,
@@ -21,6 +23,7 @@ pub fn eviction(info: &str) -> Eviction<'_> {
     };
     match (value("maxmemory"), value("maxmemory_policy")) {
         (_, Some("noeviction")) | (Some("0"), Some(_)) => Eviction::Never,
+        (_, Some(policy)) if policy.starts_with("volatile-") => Eviction::Volatile(policy),
         (_, Some(policy)) => Eviction::By(policy),
         // Kvrocks keeps its keys on disk.
         (_, None) if value("kvrocks_version").is_some() => Eviction::Never,
@@ -65,14 +68,6 @@ pub fn hazard(info: &str) -> Option<Hazard> {
     HAZARDS.into_iter().find(|hazard| info.lines().any(|line| line.starts_with(hazard.sign)))
 }
 
-/// The policy by which a server evicts keys, if it says that it does.
-pub fn evicts(info: &str) -> Option<&str> {
-    match eviction(info) {
-        Eviction::By(policy) => Some(policy),
-        Eviction::Never | Eviction::Untold => None,
-    }
-}
-
 /// Whether a server can keep a lock, by its `INFO`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Safety {
@@ -96,7 +91,7 @@ impl Safety {
         match eviction(info) {
             Eviction::Never => Self::Safe,
             Eviction::Untold => Self::Hidden,
-            Eviction::By(policy) if policy.starts_with("volatile-") => Self::EvictsVolatile,
+            Eviction::Volatile(_) => Self::EvictsVolatile,
             Eviction::By(policy) => Self::Unsafe {
                 what: format!(
                     "evicts keys when its memory is full, also locks (maxmemory-policy is \
@@ -117,10 +112,10 @@ mod tests {
         let info = |limit: u32, policy: &str| {
             format!("# Memory\r\nmaxmemory:{limit}\r\nmaxmemory_policy:{policy}\r\n")
         };
-        assert_eq!(eviction(&info(1, "volatile-lru")), Eviction::By("volatile-lru"));
+        assert_eq!(eviction(&info(1, "volatile-lru")), Eviction::Volatile("volatile-lru"));
         assert_eq!(eviction(&info(0, "volatile-lru")), Eviction::Never);
         assert_eq!(eviction(&info(1, "noeviction")), Eviction::Never);
-        assert_eq!(evicts(&info(1, "allkeys-lru")), Some("allkeys-lru"));
+        assert_eq!(eviction(&info(1, "allkeys-lru")), Eviction::By("allkeys-lru"));
     }
 
     #[test]
@@ -129,7 +124,7 @@ mod tests {
         {
             assert_eq!(eviction(info), Eviction::Untold, "{info:?}");
         }
-        assert_eq!(eviction("maxmemory_policy:volatile-lru"), Eviction::By("volatile-lru"));
+        assert_eq!(eviction("maxmemory_policy:volatile-lru"), Eviction::Volatile("volatile-lru"));
     }
 
     #[test]

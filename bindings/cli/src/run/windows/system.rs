@@ -30,11 +30,6 @@ pub(super) fn is_signalled(code: u32) -> bool {
     code >> 28 == 0xC
 }
 
-/// Whether the command has ended by itself, as far as its code shows.
-pub(super) fn is_normal_exit(code: u32) -> bool {
-    !is_signalled(code)
-}
-
 /// Returns the code for `main`, which has 8 bits. With a larger code, the process exits here.
 pub(super) fn exit_with(code: u32) -> u8 {
     u8::try_from(code).unwrap_or_else(|_| {
