@@ -7,7 +7,7 @@ use fencelock_conformance::line::Fields;
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::Stage;
 
-use crate::time::{EXPIRING_TTL, assert_throughout, renewed_ttl};
+use crate::time::{assert_throughout, renewed_ttl};
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::pair("a_lease_is_renewed", a_lease_is_renewed).also_in_memory(),
@@ -26,10 +26,13 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario::solo("a_dropped_lock_is_free_at_once", a_dropped_lock_is_free_at_once)
         .also_in_memory()
         .needs("drop"),
-    Scenario::pair("a_discarded_lease_lapses", a_discarded_lease_lapses)
-        .quick()
-        .also_in_memory()
-        .needs("discard"),
+    Scenario::pair(
+        "a_discarded_lease_lasts_until_its_client_closes",
+        a_discarded_lease_lasts_until_its_client_closes,
+    )
+    .quick()
+    .also_in_memory()
+    .needs("discard"),
     Scenario::pair("a_blocked_program_keeps_its_lease", a_blocked_program_keeps_its_lease)
         .quick()
         .needs("block"),
@@ -112,14 +115,13 @@ fn a_dropped_lock_is_free_at_once(stage: &Stage) {
     }
 }
 
-/// Garbage collection of a lease must stop its renewal, but must not release the lock.
-fn a_discarded_lease_lapses(stage: &Stage) {
-    let (a, b) = (stage.party(0), stage.party(1));
-    a.acquire("kept").unwatched().lease().discard();
-    a.acquire("x").ttl(EXPIRING_TTL).unwatched().lease().discard();
-    b.acquire("x").lease().release().unwrap();
-    assert!(b.acquire("kept").attempt().is_none());
-    stage.await_free("x");
+/// The program may still be working under a lease that the garbage collector has found.
+fn a_discarded_lease_lasts_until_its_client_closes(stage: &Stage) {
+    let (a, b, ttl) = (stage.party(0), stage.party(1), renewed_ttl(stage));
+    a.acquire("x").ttl(ttl).unwatched().lease().discard();
+    assert_throughout(ttl + 500, || b.acquire("x").attempt().is_none());
+    a.close();
+    b.acquire("x").attempt().expect("the close has released the lock").release().unwrap();
 }
 
 fn a_blocked_program_keeps_its_lease(stage: &Stage) {

@@ -95,9 +95,7 @@ fn the_bodys_error_is_kept(stage: &Stage) {
     // Each language chooses between the two errors as it does for a single lease.
     let error = scope.fail().outcome().unwrap_err();
     if !is_bodys_own(&error) {
-        // A scope that ends at the loss has reported it before the body throws.
-        let cause = if stage.has_capability(0, "ends_at_loss") { "0" } else { "1" };
-        assert_eq!(assert_lost(Err(error), ITEMS[2]).fields.get("cause"), Some(cause));
+        assert_eq!(assert_lost(Err(error), ITEMS[2]).fields.get("cause"), Some("1"));
     }
 }
 

@@ -120,8 +120,7 @@ pub const fn languages(
 }
 
 /// The capabilities of Node's driver, in every JavaScript runtime.
-const JS_CAPABILITIES: &[&str] =
-    &["block", "cancel", "discard", "ends_at_loss", "exact_cancel", "release_twice"];
+const JS_CAPABILITIES: &[&str] = &["block", "cancel", "discard", "exact_cancel", "release_twice"];
 
 /// The languages that run the WebAssembly module.
 const fn wasm_languages() -> [Language; 4] {

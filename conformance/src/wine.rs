@@ -44,7 +44,7 @@ pub const LANGUAGES: &[Language] = &[
     language(
         "node",
         || script("node/node.exe", &["--expose-gc"], "node.mjs"),
-        &["block", "cancel", "discard", "ends_at_loss", "exact_cancel", "release_twice"],
+        &["block", "cancel", "discard", "exact_cancel", "release_twice"],
     ),
 ];
 

@@ -161,6 +161,14 @@ impl Port {
         self.lease(lease, |lease| lease.watch_loss(move |reason| lost(Some(reason))));
     }
 
+    /// Drops a lease that was garbage-collected. If it is renewed, it stays held until its client closes.
+    #[napi(catch_unwind)]
+    pub fn forget(&self, lease: u32) {
+        if let Some(lease) = self.take(lease) {
+            lease.forget();
+        }
+    }
+
     /// Drops a lease without a release, so that it expires. That is logged if it was being renewed.
     #[napi(catch_unwind)]
     pub fn discard(&self, lease: u32) {

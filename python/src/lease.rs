@@ -266,11 +266,11 @@ pub(crate) fn run_release(
     released.map(|()| None)
 }
 
-/// Collecting a caller's lease does not release it. The lease expires, and a warning names it.
+/// Collecting a caller's lease does not release it. It stays held, and a warning names it.
 impl Drop for Lease {
     fn drop(&mut self) {
         if self.has_reached_caller() && self.inner.is_held() {
-            self.inner.abandon();
+            self.inner.forget();
             Python::attach(|py| warn_discarded(py, self.inner.name()));
         }
     }
@@ -281,7 +281,7 @@ fn warn_discarded(py: Python<'_>, name: &str) {
     let pending_error = PyErr::take(py);
     let text = format!(
         "the lease of lock {name:?} was discarded without release, so the lock stays taken until \
-         the lease ends; use `with`, or call release()"
+         its client closes, or without renewal for its TTL; use `with`, or call release()"
     );
     let category = py.get_type::<PyResourceWarning>();
     let warned =

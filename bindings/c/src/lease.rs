@@ -34,6 +34,8 @@ pub(crate) struct Lease {
     of_loop: bool,
     /// Whether the lease was detached, so that the end of its scope has nothing to do.
     detached: AtomicBool,
+    /// Whether a garbage collector has given the lease up, so that freeing it releases nothing.
+    forgotten: AtomicBool,
     /// Set if this is the first lease of an acquire of several locks.
     carried: Option<Box<Carried>>,
     pub(crate) listeners: Listeners,
@@ -51,6 +53,7 @@ impl Lease {
             client: client.clone(),
             of_loop: false,
             detached: AtomicBool::new(false),
+            forgotten: AtomicBool::new(false),
             carried: is_first_of_several.then(Box::default),
             listeners: Listeners::new(),
         }
@@ -181,7 +184,7 @@ impl Kind for Lease {
     fn retire(&self) {
         self.listeners.end();
         // For any other lease, dropping it does the same.
-        if self.of_loop || self.carried.is_some() {
+        if (self.of_loop || self.carried.is_some()) && !self.forgotten.load(Ordering::Acquire) {
             self.give_back();
         }
     }
@@ -493,9 +496,8 @@ pub unsafe extern "C" fn fencelock_release_nowait(
     })
 }
 
-/// Stops the renewal without a release. The lock stays taken until its TTL is over. This is for
-/// languages whose garbage collector finds a lease that the program did not release, but may still
-/// rely on. The lease still has to be freed. Any thread.
+/// Stops the renewal without a release. The lock stays taken until its TTL is over. The lease
+/// still has to be freed. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`.
 #[unsafe(no_mangle)]
@@ -507,6 +509,25 @@ pub unsafe extern "C" fn fencelock_lease_abandon(
         let lease = Lease::find(lease)?;
         lease.stop_handing_out();
         lease.with_carried().for_each(|each| each.abandon());
+        Ok(())
+    })
+}
+
+/// Gives up a lease that a garbage collector has found. The program did not release it, and may still
+/// be working under it. So a renewed lease stays held until its client closes, and a warning is logged.
+/// A lease without renewal expires. The lease still has to be freed. Any thread.
+///
+/// Errors: `FENCELOCK_INVALID_ARGUMENT`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn fencelock_lease_forget(
+    lease: *mut fencelock_lease,
+    error: *mut *mut fencelock_error,
+) -> i32 {
+    run_export("fencelock_lease_forget", error, || {
+        let lease = Lease::find(lease)?;
+        lease.stop_handing_out();
+        lease.forgotten.store(true, Ordering::Release);
+        lease.with_carried().for_each(|each| each.forget());
         Ok(())
     })
 }

@@ -103,6 +103,7 @@ export! {
     }
     fn renew(lease: u32, call: u32, now: f64) { with_client(|client, _| client.renew(lease, call, moment(now))); }
     fn discard(lease: u32, now: f64) { with_client(|client, _| client.discard(lease, moment(now))); }
+    fn forget(lease: u32, now: f64) { with_client(|client, _| client.forget(lease, moment(now))); }
     fn form_set(count: usize, now: f64) -> u32 {
         with_client(|client, buffer| {
             let leases = buffer[..count * 4].as_chunks().0.iter().map(|bytes| u32::from_le_bytes(*bytes));

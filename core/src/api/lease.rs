@@ -333,8 +333,7 @@ impl Lease {
     }
 
     /// Stops the renewal without a release. The lock stays taken until the deadline, even if the
-    /// process ends before. This is for languages whose garbage collector drops a lease that the
-    /// program may still rely on.
+    /// process ends before.
     pub fn abandon(&self) {
         if self.handle.is_active() {
             drop(

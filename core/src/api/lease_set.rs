@@ -185,6 +185,12 @@ impl LeaseSet {
         check_set_status(None, status, failure)
     }
 
+    /// Has each server confirm the leases that are renewed. A lease that it refuses is lost when its
+    /// call has ended.
+    pub(super) fn begin_confirming(&self) -> Vec<Call> {
+        self.clients.iter().filter_map(|client| client.handle.confirm().ok()).collect()
+    }
+
     /// Starts the release for each client. Returns the calls, and what is known without a response.
     fn start(
         &self,

@@ -165,15 +165,12 @@ impl<L: AsRef<Lease>> Transaction<L> {
     /// Dropping the future changes nothing.
     pub fn check(&self) -> impl Future<Output = Result<()>> + use<L> {
         let (leases, loss) = (self.leases(), self.state().and_then(|state| state.loss.clone()));
-        // A renewal would prolong a lease that is meant to end at its TTL.
-        let renewed =
-            leases.iter().map(|it| &inner(it).0).filter(|it| it.handle.info.options.renew);
-        let renewals: Vec<_> = renewed.filter_map(|lease| lease.renewal().ok()).collect();
+        let confirmations = LeaseSet::new(leases.iter().map(inner)).begin_confirming();
         async move {
             loss.map_or(Ok(()), Err)?;
-            for renewal in renewals {
-                // A refused renewal ends its lease, which the check below reports.
-                drop(renewal.await);
+            for confirmation in confirmations {
+                // A refusal ends its lease, which the check below reports.
+                drop(confirmation.await);
             }
             leases.iter().try_for_each(|lease| check_kept(inner(lease)))
         }

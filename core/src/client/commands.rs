@@ -28,6 +28,9 @@ pub(crate) enum Command<'a> {
     Release { lease: LeaseId, limit: Option<Duration> },
     /// Releases the leases that a set has left, with one outcome. `limit` is as for `Release`.
     ReleaseSet { set: SetId, end: SetEnd, limit: Option<Duration> },
+    /// Has the server confirm the leases of a set that are renewed, with one outcome.
+    #[cfg(not(target_family = "wasm"))]
+    ConfirmSet(SetId),
     /// Renews a lease now, for its full TTL.
     Renew(LeaseId),
     /// Marks a lease's job as done, so that no other client runs it again.
@@ -156,6 +159,8 @@ impl Client {
                 machine.release_set(set, call, (end, limit), now);
                 self.note_set_ended(set);
             }
+            #[cfg(not(target_family = "wasm"))]
+            Command::ConfirmSet(set) => machine.confirm_set(set, call, now),
             Command::Renew(lease) => machine.renew(lease, call, now),
             Command::MarkDone(lease) => machine.mark_done(lease, call, now),
             #[cfg(not(target_family = "wasm"))]

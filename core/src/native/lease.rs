@@ -169,6 +169,13 @@ impl LeaseHandle {
         }
     }
 
+    /// As [`Client::forget`]. Dropping the handle then releases nothing.
+    pub(crate) fn forget(&self) {
+        if let Some(session) = self.session.get().filter(|_| self.set_over()) {
+            session.update(Caller::Background, |state, _, now| state.client.forget(self.id, now));
+        }
+    }
+
     /// Runs a check of the client on the lease. Only a failure can have outputs, such as a loss.
     fn test<T>(&self, check: impl FnOnce(&mut Client, LeaseId, Moment) -> Result<T>) -> Result<T> {
         let session = self.session()?;

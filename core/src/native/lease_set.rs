@@ -154,6 +154,11 @@ impl SetHandle {
         })
     }
 
+    /// Starts to have the server confirm the leases that are renewed.
+    pub(crate) fn confirm(&self) -> Result<Call> {
+        Call::start(self.session()?.clone(), Command::ConfirmSet(self.id), Caller::Background)
+    }
+
     /// Starts to release the leases that are left.
     pub(crate) fn release(
         &self,

@@ -169,6 +169,12 @@ impl Client {
         self.with_client(now, |client| client.confirm(LeaseId(lease), now));
     }
 
+    /// Drops the handle of a lease that a garbage collector has found. A renewed lease stays held until
+    /// the client closes, and its loss is still reported. Another is [discarded](Self::discard).
+    pub fn forget(&mut self, lease: u32, now: Moment) {
+        self.with_client(now, |client| client.forget(LeaseId(lease), now));
+    }
+
     /// Drops the host's handle to a lease. A held lease is left to expire, as the program may rely
     /// on it.
     pub fn discard(&mut self, lease: u32, now: Moment) {

@@ -128,6 +128,7 @@ pub(super) fn lease(bytes: &mut Bytes<'_>, known: &KnownHandles, call: &Call) ->
                 let callback = (bytes.byte() & 7 != 0).then_some(on_lost as _);
                 losses::fencelock_lease_on_lost(lease, callback, userdata(bytes), call.error())
             }
+            13 if bytes.byte() & 1 == 0 => held::fencelock_lease_forget(lease, call.error()),
             13 => held::fencelock_lease_abandon(lease, call.error()),
             14..=15 => held::fencelock_lease_free(lease),
             which => take(bytes, known, call, which, handle),

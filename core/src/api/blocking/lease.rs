@@ -161,6 +161,13 @@ impl Lease {
         if self.leave_at_once(None) { Ok(()) } else { self.release() }
     }
 
+    /// Gives up the handle of a lease that a garbage collector has found. The program may still rely on
+    /// the lock, so a renewed lease stays held until its client closes, and a warning is logged.
+    #[doc(hidden)]
+    pub fn forget(&self) {
+        self.0.handle.forget();
+    }
+
     /// As [`crate::Lease::abandon`].
     pub fn abandon(&self) {
         self.0.abandon();

@@ -49,7 +49,7 @@ pub(super) struct HeldSets {
     last_id: SetId,
     /// The sets that each lease belongs to, with its index in them.
     memberships: BTreeSet<(LeaseId, SetId, u32)>,
-    releases: Numbered<CallId, SetRelease>,
+    calls: Numbered<CallId, SetCall>,
 }
 
 #[derive(Debug)]
@@ -64,11 +64,11 @@ struct HeldSet {
     first_held: usize,
 }
 
-/// A call that waits for the releases of a set.
+/// A call that waits for the releases or renewals of a set.
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
-struct SetRelease {
-    /// How many releases have no result yet.
+struct SetCall {
+    /// How many of them have no result yet.
     pending: usize,
     /// The first loss, or else the first other error.
     failure: Option<Error>,
@@ -289,7 +289,7 @@ impl Machine {
         // A release can end at once. So `pending` has one more, which the last line removes, to
         // keep the call from ending before all releases have begun.
         let pending = 1 + left.iter().filter(|(.., waits)| *waits).count();
-        self.leases.sets.releases.insert(call, SetRelease { pending, failure });
+        self.leases.sets.calls.insert(call, SetCall { pending, failure });
         for (_, lease, waits) in left {
             if waits {
                 self.release(lease, call, limit, now);
@@ -297,28 +297,48 @@ impl Machine {
                 self.drop_lease(lease, now);
             }
         }
-        self.end_release_call(call, Ok(()));
+        self.end_lease_call(call, Ok(()));
     }
 
-    /// Reports the result of one lease's release: to its caller, or to the release of its set.
+    /// Has the server confirm the leases of a set that are renewed anyway, by renewing them in batches.
+    /// A renewal would prolong any other. The call ends as that of [`release_set`](Self::release_set).
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn confirm_set(&mut self, id: SetId, call: CallId, now: Moment) {
+        let mut leases = self.members_of_set(id).to_vec();
+        leases.retain(|lease| self.leases.all.get(lease).is_some_and(|it| it.lock.options.renew));
+        self.leases.sets.calls.insert(call, SetCall { pending: 1 + leases.len(), failure: None });
+        let mut by_replicas = std::collections::BTreeMap::<u32, Vec<_>>::new();
+        for lease in leases {
+            let renewed = self.await_renewal(lease, call, now);
+            if let Some((claim, wanted)) = renewed.and_then(|it| self.take_manual_renewal(it)) {
+                by_replicas.entry(wanted).or_default().push(claim);
+            }
+        }
+        for (wanted, claims) in by_replicas {
+            self.send_renewal(claims, wanted);
+        }
+        self.end_lease_call(call, Ok(()));
+    }
+
+    /// Reports the result of one lease's release or renewal: to its caller, or to the call on its set.
     #[inline]
-    pub(super) fn end_release_call(&mut self, call: CallId, mut result: Result<()>) {
-        let releases = &mut self.leases.sets.releases;
-        if !releases.is_empty()
-            && let Some(release) = releases.get_mut(&call)
+    pub(super) fn end_lease_call(&mut self, call: CallId, mut result: Result<()>) {
+        let calls = &mut self.leases.sets.calls;
+        if !calls.is_empty()
+            && let Some(on_set) = calls.get_mut(&call)
         {
             // A loss matters most, as the work may have run without its lock.
             let is_loss = |error: &Error| error.loss().is_some();
             if let Err(error) = result
-                && release.failure.as_ref().is_none_or(|first| is_loss(&error) && !is_loss(first))
+                && on_set.failure.as_ref().is_none_or(|first| is_loss(&error) && !is_loss(first))
             {
-                release.failure = Some(error);
+                on_set.failure = Some(error);
             }
-            release.pending -= 1;
-            if release.pending > 0 {
+            on_set.pending -= 1;
+            if on_set.pending > 0 {
                 return;
             }
-            result = releases.remove(&call).and_then(|release| release.failure).map_or(Ok(()), Err);
+            result = calls.remove(&call).and_then(|on_set| on_set.failure).map_or(Ok(()), Err);
         }
         match result {
             Ok(()) => self.done(call),

@@ -146,23 +146,31 @@ impl Machine {
             }
             error = error.at(&lease.claim.name);
         }
-        self.end_release_call(call, Err(error));
+        self.end_lease_call(call, Err(error));
     }
 
     pub(super) fn begin_renewal(&mut self, lease: LeaseId) {
-        let found = self.leases.all.get_mut(&lease);
-        // A loss that the last renewal has shown may have removed the lease.
-        let Some(found) = found.filter(|found| !found.renew_calls.is_empty()) else { return };
-        let (claim, wanted) = (found.claim.clone(), found.lock.options.min_replicas);
-        // If a renewal is in flight, `end_renewals` starts another after it.
-        if self.leases.schedule.begin_renewal(&claim.token, self.now) == Some(true) {
-            found.renew_calls.iter_mut().for_each(|waiting| waiting.is_sent = true);
+        if let Some((claim, wanted)) = self.take_manual_renewal(lease) {
             self.send_renewal(vec![claim], wanted);
         }
     }
 
+    /// Returns the claim to send for the calls that wait for a lease's renewal, and its `min_replicas`.
+    pub(super) fn take_manual_renewal(&mut self, lease: LeaseId) -> Option<(Arc<Claim>, u32)> {
+        let found = self.leases.all.get_mut(&lease);
+        // A loss that the last renewal has shown may have removed the lease.
+        let found = found.filter(|found| !found.renew_calls.is_empty())?;
+        let (claim, wanted) = (found.claim.clone(), found.lock.options.min_replicas);
+        // If a renewal is in flight, `end_renewals` starts another after it.
+        if self.leases.schedule.begin_renewal(&claim.token, self.now) != Some(true) {
+            return None;
+        }
+        found.renew_calls.iter_mut().for_each(|waiting| waiting.is_sent = true);
+        Some((claim, wanted))
+    }
+
     /// Sends a renewal for these claims, which must reach `wanted` replicas.
-    fn send_renewal(&mut self, claims: Vec<Arc<Claim>>, wanted: u32) {
+    pub(super) fn send_renewal(&mut self, claims: Vec<Arc<Claim>>, wanted: u32) {
         let deadline = self.renewal_deadline(&claims);
         self.send_request(ReplyTo::Renew { wanted }, Request::renewal(claims, wanted), deadline);
     }
@@ -320,10 +328,8 @@ impl Machine {
         for RenewCall { call, lease, until, .. } in sent {
             self.leases.clear_deadline(call, id, until);
             // The server may have signalled a loss before it responded.
-            match self.check(lease, self.now).and_then(|()| result.clone()) {
-                Ok(()) => self.done(call),
-                Err(error) => self.fail(call, error.at(&name)),
-            }
+            let result = self.check(lease, self.now).and_then(|()| result.clone());
+            self.end_lease_call(call, result.map_err(|error| error.at(&name)));
         }
         self.begin_renewal(id);
     }
@@ -389,6 +395,7 @@ impl Machine {
         if lease.end(LeaseEvent::Lost(reason), &mut self.meter, self.now) && !lease.is_offer {
             let (name, is_outer) = (lease.claim.name.clone(), lease.lock.options.is_outer);
             let renew_calls = std::mem::take(&mut lease.renew_calls);
+            let is_forgotten = !lease.has_handle && !is_outer && lease.sublease.is_none();
             if is_outer {
                 self.log_record(
                     LogRecord::detail("the client lost a lock").of(&name).because(reason),
@@ -404,7 +411,7 @@ impl Machine {
             }
             for RenewCall { call, until, .. } in renew_calls {
                 self.leases.clear_deadline(call, id, until);
-                self.fail(call, Error::lost(reason).at(&name));
+                self.end_lease_call(call, Err(Error::lost(reason).at(&name)));
             }
             if is_outer {
                 self.handle_outer_lost(id, &name, reason);
@@ -413,6 +420,10 @@ impl Machine {
                 self.note_member_lost(id, reason, true);
             }
             self.withdraw_late_request(id);
+            if is_forgotten {
+                // The lease is removed below, and the server may still have it, as at a close.
+                self.release_unawaited(id);
+            }
         }
         self.remove_if_unused(id);
     }
@@ -513,7 +524,7 @@ impl Machine {
         };
         if let Some((call, until)) = waiting {
             self.leases.clear_deadline(call, id, until);
-            self.end_release_call(call, result.map_err(|error| error.at(&name)));
+            self.end_lease_call(call, result.map_err(|error| error.at(&name)));
         }
     }
 
@@ -540,7 +551,7 @@ impl Machine {
         lease.has_handle &= result.is_err();
         let result = result.map_err(|error| error.permanent().at(&lease.claim.name));
         self.leases.clear_deadline(call, id, until);
-        self.end_release_call(call, result);
+        self.end_lease_call(call, result);
     }
 
     /// Finishes a release, because the server has confirmed it or the lease has expired.
