@@ -169,13 +169,13 @@ class TestFencelock < Minitest::Test
   end
 
   def test_an_asynchronous_exception_leaves_the_queue
-    lock.synchronize do
-      assert_raises(Timeout::Error) { Timeout.timeout(0.05) { lock.acquire } }
-      waiter = Thread.new { lock.acquire }
-      await_waiters(1)
-      waiter.kill.join
-      await_waiters(0)
-    end
+    holder = lock.acquire
+    assert_raises(Timeout::Error) { Timeout.timeout(0.05) { lock.acquire } }
+    waiter = Thread.new { lock.acquire }
+    await_waiters(1)
+    waiter.kill.join
+    await_waiters(0)
+    holder.release
     lock.synchronize(timeout: 0) { nil }
   end
 
@@ -199,11 +199,10 @@ class TestFencelock < Minitest::Test
   end
 
   def test_a_timeout_names_the_lock
-    lock.synchronize do
-      late = assert_raises(Fencelock::AcquireTimeoutError) { lock.acquire(timeout: 0.05) }
-      assert_predicate late, :retryable?
-      assert_equal "a", late.lock
-    end
+    lock.acquire
+    late = assert_raises(Fencelock::AcquireTimeoutError) { lock.acquire(timeout: 0.05) }
+    assert_predicate late, :retryable?
+    assert_equal "a", late.lock
   end
 
   def test_a_test_can_raise_each_error

@@ -39,29 +39,37 @@ class TestRedisClients < Minitest::Test
     assert_same_server Redis.new(host: "127.0.0.1", port:, db: 3)
   end
 
-  if IS_OLD
-    def test_a_parameter_that_the_client_ignores_gets_one_warning
-      before = Fencelock.logger
-      Fencelock.logger = Logger.new(log = StringIO.new)
-      2.times { assert_same_server Redis.new(url: "#{url}?prefix=billing:&min_replicas=1") }
-      assert_equal %w[prefix min_replicas], log.string.scan(/parameter (\w+)/).flatten
-    ensure
-      Fencelock.logger = before
+  def test_a_parameter_of_ours_that_the_client_ignores_is_refused
+    %w[prefix keyPrefix min_replicas].each do |parameter|
+      redis = Redis.new(url: "#{url}?#{parameter}=secret")
+      [redis, ConnectionPool.new { redis }].each { assert_refused(/#{parameter}.*Fencelock.connect\(url\)/, _1) }
+      assert_raises(Fencelock::InvalidArgumentError) { Fencelock.client = redis }
     end
+    assert_same_server Redis.new(url: "#{url}?timeout=1")
   end
 
-  def test_a_selected_database_keeps_its_keys_and_gets_a_warning
-    before = Fencelock.logger
-    Fencelock.logger = Logger.new(log = StringIO.new)
+  def test_a_prefix_in_the_url_is_accepted_beside_another
+    redis = Redis.new(url: "#{url}?prefix=billing:")
+    assert_same_server Redis::Namespace.new("billing", redis:)
+    assert_same_server redis, key: "billing:#{name}", prefix: "billing:"
+  end
+
+  def test_a_selected_database_is_refused
     redis = Redis.new(url:).tap(&:ping)
     assert_same_server redis
-    assert_empty log.string
-    redis.select(3)
-    # redis-rb 4 records the selection in its settings.
-    assert_same_server IS_OLD ? redis : Redis.new(url:), redis
-    assert_equal !IS_OLD, log.string.include?("selected database 3")
-  ensure
-    Fencelock.logger = before
+    redis.call("SELECT", 3)
+    [redis, ConnectionPool.new { redis }, Redis::Namespace.new("shop", redis:)].each do |target|
+      assert_refused(/selected database 3.*Redis.new\(db: 3\)/, target)
+    end
+    assert_raises(Fencelock::InvalidArgumentError) { Fencelock.connect(redis, lazy: true) }
+    redis.select(4)
+    # redis-rb 4 records this selection in its settings.
+    IS_OLD ? assert_same_server(redis) : assert_refused(/selected database 4/, redis)
+  end
+
+  def test_a_client_that_may_not_tell_its_database_is_accepted
+    Redis.new(url:).call("ACL", "SETUSER", "narrow", "on", ">secret", "~*", "&*", "+@all", "-client|info")
+    assert_same_server Redis.new(url:, username: "narrow", password: "secret").tap(&:ping)
   end
 
   def test_a_password_that_the_server_does_not_need

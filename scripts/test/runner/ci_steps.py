@@ -217,6 +217,7 @@ _LANGUAGES = [
     ruby("fencelock", name="ruby"),
     *(ruby(file) for file in ("sidekiq", "railtie", "active_job", "advisory_locks")),
     *(ruby(file) for file in ("measurements", "handover", "job_lock", "leases", "safety")),
+    ruby("mistakes"),
     *(ruby(file, "newer-gems") for file in (*RUBY_NEWER, "advisory_rollout")),
     ruby("job_transactions", "newer-rails newer-gems"),
     *(

@@ -6,7 +6,9 @@ module Fencelock
   #
   # A client of redis-rb or redis-client can stand for the URL, as can its configuration, a `ConnectionPool`, a
   # `Redis::Namespace` or `Sidekiq`. Its address, login, TLS, database and namespace are used, but not its connections.
-  # A user or a password that is a callable becomes `credentials`. Explicit options override these settings.
+  # A user or a password that is a callable becomes `credentials`. Explicit options override these settings. A client
+  # is refused if it has selected another database than its settings name, or if redis-rb has ignored one of fencelock's
+  # parameters in its URL.
   #
   # Options, times in seconds:
   #
@@ -31,7 +33,7 @@ module Fencelock
   def self.connect(url = nil, connect_timeout: nil, response_timeout: nil, recovery_pause: nil, **options)
     refuse_block("connect", "use the client that it returns") if block_given?
     check_danger(options[:danger_accept_unsafe_server])
-    url, options = RedisClients.resolve(url, options)
+    url, options = RedisClients.resolve_checked(url, options)
     start_log unless @log_pid == Process.pid
     Spans.use(:notifications, Notifications) if defined?(::ActiveSupport::Notifications)
     credentials = options[:credentials]&.then { |function| CredentialSource.new(function) }
@@ -127,7 +129,7 @@ module Fencelock
     end
 
     # Returns the {Lock} with this name, which has 1 to 512 bytes with the client's prefix. Nothing is sent until the
-    # lock is acquired.
+    # lock is acquired. A collection is no name, and raises {InvalidArgumentError}: see {#lock_all}.
     #
     # Options, times in seconds:
     #
@@ -152,7 +154,7 @@ module Fencelock
     #   transaction ends. Turn it off for a lock that protects no rows. Default true.
     def lock(name, **options)
       Fencelock.refuse_block("lock", "use lock(name).synchronize { … }") if block_given?
-      Lock.new(self, name, Options.shared(options))
+      Lock.new(self, Fencelock.lock_name(name), Options.shared(options))
     end
 
     # Takes over the lease that {Lease#detach} has turned into this text. The new lease has a greater fencing token, so

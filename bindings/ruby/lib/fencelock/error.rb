@@ -38,11 +38,22 @@ module Fencelock
     def ambiguous? = @ambiguous
   end
 
+  # Marks a {WouldDeadlockError} of a wait that had a timeout, and would otherwise have ended by it.
+  # @api private
+  module InPlaceOfTimeout
+    def holder = nil
+  end
+  private_constant :InPlaceOfTimeout
+
   # The timeout expired while another client still held the lock.
   class AcquireTimeoutError < Error
     # The {Holder} of the lock at the timeout; the first one if there were several. Nil if the lock had just become
     # free, or the server did not name the holder within 200 ms.
     attr_reader :holder
+
+    # Lets `rescue AcquireTimeoutError` handle every wait with a timeout that does not get its lock.
+    # @api private
+    def self.===(error) = super || (equal?(AcquireTimeoutError) && error.is_a?(InPlaceOfTimeout))
 
     # @api private
     def initialize(details = nil)
@@ -51,7 +62,8 @@ module Fencelock
     end
   end
 
-  # The caller holds this lock already, and would wait for itself.
+  # The caller holds this lock already, and would wait for itself. If the wait had a timeout,
+  # `rescue AcquireTimeoutError` handles this error, too.
   class WouldDeadlockError < Error; end
   # There is nothing to release, as the lease was released before.
   class NotHeldError < Error; end
@@ -149,6 +161,17 @@ module Fencelock
     return [(seconds * 1000).ceil, 0].max if seconds.is_a?(Numeric) && seconds.to_f.finite?
 
     raise invalid("#{name} is #{seconds.inspect}; give a number of seconds")
+  end
+
+  # As {utf8}, but rejects a collection: its text would be one name, which excludes no holder of a single item.
+  # @api private
+  def self.lock_name(name)
+    if name.is_a?(Enumerable) && !name.is_a?(Struct)
+      raise invalid("a lock's name is a text, not a collection (#{name.class}); write lock_all(names.to_a) for a " \
+                    "lock on each item, or lock(parts.join(\":\")) for one name")
+    end
+
+    utf8(name)
   end
 
   # Converts a name to a UTF-8 string, and rejects an empty or invalid one.

@@ -46,7 +46,7 @@ module Fencelock
       else raise Fencelock.invalid("fenced commands need one holder; give either a lease, or name: and fence:")
       end
       @lease = lease
-      @name = lease ? lease.name : Fencelock.utf8(name)
+      @name = lease ? lease.name : Fencelock.lock_name(name)
       @mark = mark.nil? ? nil : Packing.word(mark).b
       @redis = redis
       @sender = Senders.for(redis)

@@ -4,7 +4,7 @@ module Fencelock
   # A lock's name and options, from {Client#lock}. Acquiring it gives a {Lease}. Waiters get the lock in the order of
   # their arrival. All threads can share one `Lock`, and acquire it as often as needed.
   #
-  # Locks are not reentrant: a thread that already holds the lock waits for itself.
+  # Locks are not reentrant. Inside a block of {#synchronize}, a wait for the same lock raises {WouldDeadlockError}.
   #
   # @example
   #   lock = client.lock("invoice-17", ttl: 30)
@@ -22,11 +22,19 @@ module Fencelock
     attr_reader :name
 
     # @api private
-    def initialize(client, name, options)
+    attr_reader :options
+
+    # @api private
+    def initialize(client, name, options, tick = nil)
       @client = client
-      @name = Fencelock.utf8(name)
+      @name = name
       @options = options
+      @tick = tick
     end
+
+    # A value that is equal for locks that exclude each other. Each tick of a job has a lock of its own.
+    # @api private
+    def key = [@client.store.id, @name, @tick]
 
     # Returns a lock whose acquire also acquires the others. {Lease#next} returns their leases.
     # @api private
@@ -39,7 +47,7 @@ module Fencelock
     # Makes the lock of a job that runs once for each tick. A finished job is remembered for `keep` ms.
     # @api private
     def once(tick, keep)
-      configured do |options, error|
+      configured(tick) do |options, error|
         status = Native.fencelock_options_set_once(options, tick, tick.bytesize, keep, error)
         raise Fencelock.take_error(error) unless status.zero?
       end
@@ -96,15 +104,15 @@ module Fencelock
     # 20 s. The same transaction gets the same lease again at once, or a {WouldDeadlockError} if that lease can't serve
     # the request. Its commit raises {LockLostError} if the lease has ended. Every acquire clears the query cache.
     #
-    # Raises {AcquireTimeoutError}, {UnavailableError}, {DeniedError}, {ClosedError} or {InvalidArgumentError} without
-    # running the block. Raises {LockLostError} after the block if the lease was lost meanwhile. Any other failure of
-    # the release is only logged.
+    # Raises {AcquireTimeoutError}, {WouldDeadlockError}, {UnavailableError}, {DeniedError}, {ClosedError} or
+    # {InvalidArgumentError} without running the block. Raises {LockLostError} after the block if the lease was lost
+    # meanwhile. Any other failure of the release is only logged.
     def synchronize(timeout: nil)
       leases = []
       acquire_into(leases, timeout)
       result = Fencelock.checking_early_exit(leases) do
         loans = leases.first.loans
-        yield leases.first
+        Scopes.inside([self], leases) { yield leases.first }
       ensure
         # If the block has released the lease inside a transaction, the lease may belong to a later acquire by now.
         leases.clear if loans && leases.first.kept_since?(loans)
@@ -135,6 +143,7 @@ module Fencelock
     # but the caller's `ensure` always finds the array.
     # @api private
     def acquire_into(leases, timeout)
+      Scopes.refuse_nested([self], timeout)
       if (transactions = Transactions.current)
         default_timeout = borrow_into(leases, transactions)
         transactions.explaining_timeout { request_into(leases, timeout || default_timeout) } if leases.empty?
@@ -171,7 +180,7 @@ module Fencelock
     private
 
     # Returns this lock with more options, which the block sets as in {Options#configured}.
-    def configured(&) = Lock.new(@client, @name, @options.configured(&))
+    def configured(tick = @tick, &) = Lock.new(@client, @name, @options.configured(&), tick)
 
     def with_flag(flag) = configured { |options| Native.checked(:fencelock_options_set, options, flag, 1.0, nil, 0) }
 

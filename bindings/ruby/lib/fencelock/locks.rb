@@ -20,7 +20,9 @@ module Fencelock
     def with_locks(timeout: nil)
       held = []
       acquire_into(held, timeout)
-      result = Fencelock.checking_early_exit(held) { yield Leases.new(held.first) }
+      result = Fencelock.checking_early_exit(held) do
+        Scopes.inside(@locks, held.first.members) { yield Leases.new(held.first) }
+      end
       held.first.leave
       result
     ensure
@@ -73,6 +75,7 @@ module Fencelock
     # Acquires all locks, and leaves their LeaseSet in `held`. After an error, `held` has the leases that the caller's
     # `ensure` has to release.
     def acquire_into(held, timeout)
+      Scopes.refuse_nested(@locks, timeout)
       if (transactions = Transactions.current)
         acquire_in_transactions(held, timeout, transactions)
       else

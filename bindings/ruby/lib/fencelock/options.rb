@@ -44,6 +44,17 @@ module Fencelock
 
     def group = @record.group
 
+    # Whether a lock with these options can be granted beside holders with the `others`.
+    def fit_beside?(others)
+      return others.all?(&:shared?) if shared?
+
+      others.size < slots && others.all? { |other| other.slots == slots }
+    end
+
+    def shared? = @record.shared
+
+    def slots = @record.slots || 1
+
     # Returns a copy that no other lock shares. The block sets more options, given its handle and an error pointer.
     def configured
       copy = Options.new(@record, Native.output(:fencelock_options_copy, @handle))

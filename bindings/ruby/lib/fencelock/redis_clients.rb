@@ -16,17 +16,29 @@ module Fencelock
     CONFIG_FILE = %r{redis_client/(sentinel_)?config\.rb\z}
 
     class << self
-      # Returns the URL and the options for a URL or a client. The `given` options override the client's.
-      def resolve(target, given)
+      # Returns the URL and the options for a URL or a client. The `given` options override the client's. The block is
+      # called with the client, and with each client that it wraps.
+      def resolve(target, given, &)
         return [target, given] if kind?(target, "String")
 
-        address = read(target) or return [target&.to_s, given]
+        address = read(target, &) or return [target&.to_s, given]
         options = address.tls ? Tls.options(address.tls, given) : {}
         options[:prefix] = prefix(address.namespaces) unless given.key?(:prefix) || address.namespaces.empty?
         options[:credentials] = address.credentials if address.credentials
-        url = address.url(checks_name: !address.tls || Tls.checks_name?(address.tls, given))
-        Selection.warn_of(target, url) unless given[:lazy]
-        [url, options.merge(given)]
+        [address.url(checks_name: !address.tls || Tls.checks_name?(address.tls, given)), options.merge(given)]
+      end
+
+      # As {resolve}, but refuses a client whose settings don't name the locks that the program means.
+      def resolve_checked(target, given)
+        selected = []
+        parameters = []
+        url, options = resolve(target, given) do |client|
+          selected.concat(Array(Selection.of(client)))
+          parameters.concat(Parameters.of(client))
+        end
+        Parameters.refuse_ours(parameters, options)
+        Selection.refuse_other(selected, url[/[?&]db=(\d+)/, 1].to_i) if selected.any?
+        [url, options]
       end
 
       # Raises the error for a client whose settings can't be used.
@@ -41,11 +53,12 @@ module Fencelock
       private
 
       # Returns a client's {Address}; nil if the object is not a Redis client.
-      def read(client)
-        return read(client.__getobj__) if kind?(client, "Delegator")
-        return client.with { |pooled| read(pooled) } if kind?(client, "ConnectionPool", "ConnectionPool::Wrapper")
-        return read(client.redis_pool) if client.respond_to?(:redis_pool)
-        return read_namespaced(client, client.redis) if kind?(client, "Redis::Namespace")
+      def read(client, &visit)
+        visit&.call(client)
+        return read(client.__getobj__, &visit) if kind?(client, "Delegator")
+        return client.with { read(_1, &visit) } if kind?(client, "ConnectionPool", "ConnectionPool::Wrapper")
+        return read(client.redis_pool, &visit) if client.respond_to?(:redis_pool)
+        return read_namespaced(client, client.redis, &visit) if kind?(client, "Redis::Namespace")
         return read_namespaced(client, client._client) if kind?(client, "Redis::Store")
         return read(client._client) if kind?(client, "Redis")
         return read_cluster(client) if kind?(client, "RedisClient::ClusterConfig")
@@ -68,8 +81,8 @@ module Fencelock
         refuse("is a #{client.class}, which fencelock can't read")
       end
 
-      def read_namespaced(namespaced, client)
-        address = read(client) or refuse("has a namespace around a client that fencelock can't read")
+      def read_namespaced(namespaced, client, &)
+        address = read(client, &) or refuse("has a namespace around a client that fencelock can't read")
         # The `namespace` reader would call a proc, and so hide that the namespace can change.
         namespace = namespaced.instance_variable_get(:@namespace)
         address.namespaces << namespace if namespace
@@ -126,7 +139,6 @@ module Fencelock
       end
 
       def read_options(options)
-        Parameters.warn_of(options[:url])
         has_tls = options[:ssl] || options[:scheme] == "rediss"
         Address.new(options.values_at(:username, :password), options[:db], has_tls && (options[:ssl_params] || {}))
       end

@@ -7,11 +7,13 @@ module Fencelock
     @mutex = Mutex.new
     @clients = {}
 
-    # `target` is a {Client}, or what {Fencelock.connect} takes.
-    def self.for(target, **options)
+    # `target` is a {Client}, or what {Fencelock.connect} takes. With `is_checked`, a Redis client is refused as it is
+    # there. A drop-in leaves that off: it follows the client's settings, as the library that it replaces does.
+    def self.for(target, is_checked: false, **options)
       return target if Client === target # rubocop:disable Style/CaseEquality -- a pool's wrapper has no `is_a?`
 
-      url, options = RedisClients.resolve(target, {lazy: true, **options})
+      given = {lazy: true, **options}
+      url, options = is_checked ? RedisClients.resolve_checked(target, given) : RedisClients.resolve(target, given)
       @mutex.synchronize { @clients[[url, options]] ||= Fencelock.connect(url, **options) }
     end
   end
@@ -25,13 +27,14 @@ module Fencelock
     def client
       @client ||= begin
         options = @settings&.call || {}
-        SharedClients.for(options[:url] || default_url(options[:fallback]), **options.except(:url, :fallback))
+        target = options[:url] || default_url(options[:fallback])
+        SharedClients.for(target, is_checked: true, **options.except(:url, :fallback))
       end
     end
 
     # Sets {client} to a {Client}, or to what {connect} takes. Nil restores the default.
     def client=(target)
-      @client = target && SharedClients.for(target)
+      @client = target && SharedClients.for(target, is_checked: true)
     end
 
     # Sets the block that supplies the `url`, a `fallback` URL and the options for {client}.
