@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import pytest
 from private_server import TARGET
 
-pytest.register_assert_rewrite("programs")
+pytest.register_assert_rewrite("programs", "transaction_programs")
 
 from programs import server  # noqa: E402
 

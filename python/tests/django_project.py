@@ -65,8 +65,3 @@ def roll_back(work: Callable[[], object] = pay) -> None:
     with transaction.atomic():
         work()
         transaction.set_rollback(True)
-
-
-def pay_with_lease() -> fencelock.Lease:
-    pay()
-    return fencelock.current_lease()

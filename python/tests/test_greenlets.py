@@ -329,48 +329,36 @@ def test_gevent_hubs_of_other_threads_leave_nothing_open(program: Callable[[str]
     assert program(GEVENT + COMMON + HUBS).end() == (0, "done\n")
 
 
-STALL = """
-from unittest import mock
+TRANSACTIONS = """
 import django
 from django.conf import settings
 from django.db import connection, transaction
-from fencelock._scopes import _stalled_waits
 
 database = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
 settings.configure(DATABASES={"default": database})
 django.setup()
-client = fencelock.connect()
-holder = client.lock(name + "-b").acquire()
+client, events = fencelock.connect(), []
 
-@transaction.atomic
-def request(until_commit):
-    @client.locked(name, until_commit=until_commit)
-    def work():
-        connection.cursor().close()
-        return fencelock.current_lease()
+def request():
+    with transaction.atomic():
+        client.lock(name).acquire().release()
+        events.append("kept")
+        until(lambda: client.inspect(name).waiters)
+        events.append("commit")
+    connection.connection.close()
 
-    kept = work()
-    rival.start()
-    until(lambda: client.inspect(name).waiters)
-    try:
-        # The time is short for this wait only, or a slow acquire of a free lock would stall too.
-        # The checks are then less than 1 ms apart, and libuv warns of a timer that short.
-        with mock.patch.object(_stalled_waits, "STALL_TIME", 0.002):
-            client.lock(name + "-b").acquire()
-    except fencelock.WouldDeadlockError:
-        print(kept.is_held())
+def rival():
+    until(lambda: events)
+    with client.lock(name):
+        events.append("rival")
 
-for until_commit in (None, True):
-    rival = threading.Thread(target=lambda: client.lock(name).acquire().release())
-    together(lambda: (request(until_commit), connection.connection.close()))
-    rival.join()
-    until(lambda: not client.inspect(name + "-b").waiters)
-holder.release()
+together(request, rival)
+print(*events)
 """
 
 
-def test_a_stall_in_a_transaction_ends_the_greenlets_wait(green: Green) -> None:
-    assert green(STALL).end() == (0, "False\nTrue\n")
+def test_a_greenlet_waits_for_the_transaction_of_another(green: Green) -> None:
+    assert green(TRANSACTIONS).end() == (0, "kept commit rival\n")
 
 
 FILE_LOCK_TIMEOUT = """

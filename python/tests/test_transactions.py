@@ -1,4 +1,7 @@
-"""The decorators with Django's views, and with the transactions of Django and SQLAlchemy."""
+"""Django's transactions and views, and the check of a decorator's lease before a commit.
+
+conformance/transactions has the programs that all frameworks share.
+"""
 
 from __future__ import annotations
 
@@ -9,6 +12,7 @@ import os
 import sys
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -18,21 +22,20 @@ import redis
 import sqlalchemy
 from asgiref.sync import SyncToAsync, async_to_sync, sync_to_async
 from django.core.handlers.base import BaseHandler
-from django.db import connection, transaction
-from django.db.models.query import QuerySet, RawQuerySet
+from django.db import IntegrityError, connection, transaction
 from django.http import FileResponse, HttpResponse, StreamingHttpResponse
 from django.test import RequestFactory, TestCase
 from django.utils.decorators import method_decorator
-from django.utils.functional import SimpleLazyObject
 from django.views import View
 from sqlalchemy.orm import Session
 
 import fencelock
 import fencelock.aio
-from conftest import HANG_LIMIT, eventually
-from django_project import INSERT, is_taken, lose, pay, pay_with_lease, read, roll_back
+from conftest import HANG_LIMIT, Program, Server, eventually
+from django_project import INSERT, is_taken, lose, pay, read, roll_back
 from django_project import committed as committed
 from django_project import database as database
+from fencelock._transactions import _kept
 from fencelock.celery import LockedTask
 
 pytestmark = [pytest.mark.file, pytest.mark.unix("Celery does not support Windows")]
@@ -126,266 +129,12 @@ def test_a_jobs_loss_rolls_back_the_callers_transaction(
     assert committed() == 1
 
 
-@pytest.mark.parametrize("later", ["with", "try_acquire", "writer", "lock_all", "close"])
-def test_a_kept_lock_does_not_fail_later_code(
-    url: str, committed: Callable[[], int], later: str
-) -> None:
-    with fencelock.connect(url) as client, transaction.atomic():
-        client.locked("a", shared=later == "writer")(pay)()
-        if later == "with":
-            with client.lock("a"):
-                pass
-        elif later == "try_acquire":
-            lease = client.lock("a").try_acquire()
-            assert lease
-            lease.release()
-        elif later == "lock_all":
-            with client.lock_all([client.lock("b"), client.lock("a")]):
-                pass
-        elif later == "writer":
-            client.locked("a")(lambda: None)()
-        else:
-            client.close()
-    assert committed() == 1
-
-
-@pytest.mark.parametrize("has_work", [True, False])
-def test_a_close_before_the_commit_warns_about_a_kept_lock(
-    url: str, committed: Callable[[], int], caplog: pytest.LogCaptureFixture, has_work: bool
-) -> None:
-    def work() -> None:
-        if has_work:
-            pay()
-
-    with transaction.atomic(), fencelock.connect(url) as client:
-        client.locked("a", ttl=600)(work)()
-    assert committed() == has_work
-    assert caplog.text.count("close the client after the commit") == has_work
-
-
-def test_a_kept_lock_warns_once_for_several_databases(
-    url: str, committed: Callable[[], int], caplog: pytest.LogCaptureFixture
-) -> None:
-    def work() -> None:
-        pay()
-        read("other")
-
-    with transaction.atomic("other"), transaction.atomic(), fencelock.connect(url) as client:
-        client.locked("a", ttl=600)(work)()
-    assert committed() == 1
-    assert caplog.text.count("is released before its transaction commits") == 1
-
-
-@pytest.mark.parametrize("loss", ["close in the call", "before an early release"])
-def test_a_kept_lock_hides_no_loss(
-    own_server: Any, committed: Callable[[], int], loss: str
-) -> None:
-    lost = fencelock.LockLostError
-    with fencelock.connect(own_server.url) as locks, redis.Redis.from_url(own_server.url) as raw:
-
-        def request() -> None:
-            if loss == "close in the call":
-                with contextlib.suppress(lost):
-                    locks.locked("a")(lambda: (locks.close(), pay()))()  # type: ignore[func-returns-value]
-            else:
-                locks.locked("a", ttl=600)(pay)()
-                raw.delete("a")
-                locks.lock("a").acquire().release()
-
-        with pytest.raises(lost), transaction.atomic():
-            request()
-    assert committed() == 0
-
-
-@pytest.mark.parametrize(
-    "work",
-    [lambda: None, transaction.atomic(lambda: None), roll_back, lambda: read("other")],
-    ids=["nothing", "empty savepoint", "rolled back", "other database"],
-)
-def test_a_call_without_open_work_keeps_no_lock(
-    client: fencelock.Client, locked: Decorator, work: Callable[[], None]
-) -> None:
-    @locked
-    def call() -> None:
-        work()
-
-    with transaction.atomic():
-        client.locked("b")(pay)()
-        call()
-        pay()
-        assert not is_taken(client)
-        assert client.inspect("b").holders
-
-
-@pytest.mark.parametrize(
-    "how",
-    ["read", "old cursor", "callproc", "copy", "debug copy", "driver", "nested", "async", "error"],
-)
-def test_any_work_keeps_the_lock(
-    client: fencelock.Client, monkeypatch: pytest.MonkeyPatch, how: str
-) -> None:
-    # asgiref would leave the main thread marked as one of its own for later tests.
-    monkeypatch.setattr(SyncToAsync, "threadlocal", threading.local())
-    with transaction.atomic(), connection.cursor() as cursor:
-        works: dict[str, Callable[[], object]] = {
-            "read": read,
-            "old cursor": lambda: cursor.execute(INSERT),
-            # Like `callproc` and `copy`, this bypasses `execute_wrapper`.
-            "driver": lambda: connection.cursor().cursor.execute(INSERT),
-            # SQLite lacks these two, but the attempt counts.
-            "callproc": lambda: cursor.callproc("pay"),
-            "copy": lambda: hasattr(cursor, "copy"),
-            # With DEBUG, PostgreSQL's cursor has a `copy` of its own, which only calls this.
-            "debug copy": lambda: connection.make_debug_cursor(cursor.cursor).debug_sql("COPY"),
-            "nested": client.locked("b")(pay),
-            "async": async_to_sync(sync_to_async(pay)),
-            "error": lambda: pay() / 0,
-        }
-        with contextlib.suppress(ZeroDivisionError, AttributeError):
-            client.locked("a")(lambda: works[how]())()
-        client.locked("a")(lambda: None)()
-        assert is_taken(client)
-    assert not is_taken(client)
-
-
-def test_an_unevaluated_query_keeps_the_lock(client: fencelock.Client, locked: Decorator) -> None:
-    results: list[object] = []
-
-    @locked
-    def call() -> object:
-        return results.pop()
-
-    def is_kept(result: object) -> bool:
-        results.append(result)
-        with transaction.atomic():
-            call()
-            return is_taken(client)
-
-    query = QuerySet()
-    assert all(map(is_kept, [query, RawQuerySet("SELECT 1"), (1, query), {"rows": query}]))
-    query._result_cache = []
-    assert not any(map(is_kept, [query, [SimpleLazyObject(pay)]]))
-
-
-def test_an_execute_wrapper_may_outlast_the_call(client: fencelock.Client) -> None:
-    def wrapper(execute: Any, *arguments: object) -> object:
-        return execute(*arguments)
-
-    with transaction.atomic(), contextlib.ExitStack() as stack:
-        client.locked("a")(lambda: stack.enter_context(connection.execute_wrapper(wrapper)))()
-        assert connection.execute_wrappers == [wrapper]
-
-
-def test_a_savepoint_frees_only_the_locks_of_its_own_work(client: fencelock.Client) -> None:
-    call = client.locked("a")(transaction.atomic(pay))
-    with transaction.atomic():
-        roll_back(call)
-        assert not is_taken(client)
-        client.locked("b")(pay)()
-        savepoint = connection.savepoint()
-        for _ in range(2):
-            call()
-            roll_back(call)
-            assert is_taken(client)
-            transaction.savepoint_rollback(savepoint)
-            assert not is_taken(client)
-        assert client.inspect("b").holders
-        assert client.locked("a")(lambda: roll_back() or is_taken(client))()  # type: ignore[func-returns-value]
-
-
-def test_a_loss_without_open_work_lets_the_caller_commit(
-    client: fencelock.Client, committed: Callable[[], int]
-) -> None:
-    with transaction.atomic():
-        pay()
-        with pytest.raises(fencelock.LockLostError):
-            client.locked("a")(lambda: lose(client))()
-        with pytest.raises(fencelock.LockLostError):
-            client.once("a", "1", lambda lease: lose(client, lease.name))
-        with pytest.raises(fencelock.LockLostError), transaction.atomic():
-            client.once("a", "2", losing_job(client))
-        with transaction.atomic():
-            client.locked("a")(pay)()
-            lose(client)
-            transaction.set_rollback(True)
-    assert committed() == 1
-
-
-@pytest.mark.parametrize("aliases", [["default"], ["other"], ["default", "other"]])
-def test_a_lock_is_free_for_the_hooks_of_its_last_database(
-    client: fencelock.Client, aliases: list[str]
-) -> None:
-    taken: list[bool] = []
-    with transaction.atomic("other"), transaction.atomic():
-        for alias in ("default", "other"):
-            transaction.on_commit(lambda: taken.append(is_taken(client)), alias)
-        client.locked("a")(lambda: list(map(read, aliases)))()
-    assert taken == ["other" in aliases, False]
-
-
-def test_a_manual_transaction_keeps_no_lock(client: fencelock.Client) -> None:
-    transaction.set_autocommit(False)
-    transaction.atomic(client.locked("a")(pay))()
-    assert not is_taken(client)
-
-
 def test_a_lock_is_not_reentrant_in_a_transaction(client: fencelock.Client) -> None:
     with transaction.atomic(), pytest.raises(fencelock.WouldDeadlockError):
         client.locked("a")(lambda: pay() + client.locked("a")(pay)())()
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize("limit", [{"max_hold": 3}, {"ttl": 3, "renew": False}])
-def test_a_limit_that_ends_after_the_call_is_a_warning(
-    client: fencelock.Client,
-    committed: Callable[[], int],
-    caplog: pytest.LogCaptureFixture,
-    limit: dict[str, Any],
-) -> None:
-    with transaction.atomic():
-        lease = client.locked("a", **limit)(pay_with_lease)()
-        eventually(lambda: not lease.is_held())
-        assert client.locked("a")(pay_with_lease)().fence > lease.fence
-    assert committed() == 2
-    assert caplog.text.count("raise that limit") == 1
-
-
-@pytest.mark.ci
-def test_a_limit_that_ends_in_the_call_rolls_back(
-    client: fencelock.Client, committed: Callable[[], int]
-) -> None:
-    @client.locked("a", max_hold=3)
-    def overrun() -> None:
-        lease = pay_with_lease()
-        eventually(lambda: not lease.is_held())
-
-    lost = fencelock.LockLostError
-    with pytest.raises(lost), transaction.atomic(), contextlib.suppress(lost):
-        overrun()
-    assert committed() == 0
-
-
-@pytest.mark.parametrize("limit", [{"max_hold": 300}, {"renew": False}])
-def test_each_call_gets_the_full_limit_and_lets_no_waiter_in(
-    client: fencelock.Client, limit: dict[str, Any]
-) -> None:
-    call = client.locked("a", ttl=600, **limit)(pay_with_lease)
-    waiter = threading.Thread(target=lambda: client.lock("a").acquire(HANG_LIMIT).release())
-    with transaction.atomic():
-        lease = call()
-        at_first = lease.remaining()
-        waiter.start()
-        eventually(lambda: client.inspect("a").waiters and lease.remaining() < at_first - 0.2)
-        before = lease.remaining()
-        eventually(lambda: call().remaining() > before)
-        assert client.inspect("a").waiters
-        assert call() is lease
-    waiter.join()
-
-
-def test_kept_locks_cost_later_calls_no_steps_and_no_thread(
-    client: fencelock.Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_kept_locks_cost_later_calls_no_steps(client: fencelock.Client) -> None:
     def count_steps(row: int) -> int:
         steps: list[None] = []
 
@@ -403,30 +152,9 @@ def test_kept_locks_cost_later_calls_no_steps_and_no_thread(
             sys.settrace(before)
         return len(steps)
 
-    with monkeypatch.context() as patch, transaction.atomic():
-        patch.delattr(threading.Thread, "start")
+    with transaction.atomic():
         costs = [count_steps(row) for row in range(50)]
     assert min(costs[-5:]) <= min(costs[5:10])
-
-
-def test_the_sender_of_a_task_is_told_of_its_kept_lock(
-    client: fencelock.Client, caplog: pytest.LogCaptureFixture
-) -> None:
-    app = celery.Celery(broker="memory://", set_as_current=False)
-    taken: list[bool] = []
-    app.send_task = lambda *_, **__: taken.append(is_taken(client))
-
-    def send(name: str) -> None:
-        pass
-
-    task = app.task(base=LockedTask, lock_name="{name}", shared=False)(send)
-    with transaction.atomic():
-        client.locked("a")(lambda: (task.delay("a"), pay()))()
-        task.s(name="a").delay()
-        task.delay("b")
-        task.delay_on_commit("a")
-    assert caplog.text.count("delay_on_commit") == 2
-    assert taken == [True, True, True, False]
 
 
 @pytest.mark.parametrize("orm", ["django", "sqlalchemy"])
@@ -611,3 +339,243 @@ def test_a_loss_that_only_the_server_knows_of_rolls_the_caller_back(
         with pytest.raises(fencelock.LockLostError), transaction.atomic():
             work()
     assert committed() == 0
+
+
+def test_a_lock_is_free_for_the_hooks_of_the_last_database(client: fencelock.Client) -> None:
+    taken: list[bool] = []
+    with transaction.atomic("other"), transaction.atomic():
+        for alias in ("default", "other"):
+            transaction.on_commit(lambda: taken.append(is_taken(client)), alias)
+        client.lock("a").acquire().release()
+    assert taken == [True, False]
+
+
+@pytest.mark.parametrize("rolled_back", [None, "default", "other"])
+def test_a_job_is_done_once_each_database_has_committed(
+    client: fencelock.Client, rolled_back: str | None
+) -> None:
+    with transaction.atomic("other"), transaction.atomic():
+        assert client.once("a", "1", pay)
+        if rolled_back:
+            transaction.set_rollback(True, rolled_back)
+    assert client.once("a", "1", pay) == bool(rolled_back)
+
+
+@pytest.mark.parametrize("end", ["commit", "rollback", "autocommit"])
+def test_a_manual_transaction_counts_from_its_first_write(
+    client: fencelock.Client, committed: Callable[[], int], end: str
+) -> None:
+    transaction.set_autocommit(False)
+    with client.lock("a"):
+        read()
+    assert not is_taken(client)
+    with client.lock("a"):
+        assert client.once("job", "1", pay)
+    assert is_taken(client)
+    if end == "autocommit":
+        transaction.set_autocommit(True)
+    else:
+        getattr(transaction, end)()
+    assert (committed(), is_taken(client)) == (end != "rollback", False)
+    assert client.once("job", "1", read) == (end == "rollback")
+
+
+def test_a_failed_commit_frees_the_lock_and_leaves_the_job_to_do(client: fencelock.Client) -> None:
+    def job() -> None:
+        connection.cursor().execute("INSERT INTO child (id) VALUES (7)")
+
+    connection.cursor().execute(
+        "CREATE TEMP TABLE child (id PRIMARY KEY, parent DEFAULT 8 REFERENCES child DEFERRABLE "
+        "INITIALLY DEFERRED)"
+    )
+    with pytest.raises(IntegrityError), transaction.atomic(), client.lock("a"):
+        client.once("job", "1", job)
+    assert not is_taken(client)
+    assert client.once("job", "1", pay, timeout=0)
+
+
+@pytest.mark.parametrize("until_commit", [True, None, False])
+@pytest.mark.parametrize(
+    "kind", ["locked", "DistributedLock", "set", "election", "once", "every", "task", "lock_for"]
+)
+def test_each_kind_of_lock_has_until_commit(
+    client: fencelock.Client, kind: str, until_commit: Any
+) -> None:
+    class OwnLock(LockedTask):
+        def lock_for(self, *_arguments: object) -> fencelock.Lock:
+            return client.lock("a")
+
+    option = {"until_commit": until_commit}
+    task = celery.Celery(broker="memory://", set_as_current=False).task
+    holds: dict[str, Callable[[], object]] = {
+        "locked": lambda: client.locked("a", **option)(pay)(),
+        "DistributedLock": lambda: hold(fencelock.DistributedLock("a", client=client, **option)),
+        "set": lambda: hold(client.lock_all([client.lock("a", **option)])),
+        "election": lambda: hold(client.election("a", **option).campaign()),
+        "once": lambda: client.once("a", "1", pay, **option),
+        "every": lambda: client.every("a", 600, pay, **option),
+        "task": lambda: task(base=LockedTask, lock_name="a", lock_client=client, **option)(pay)(),
+        "lock_for": lambda: task(base=OwnLock, **option)(pay)(),
+    }
+    with transaction.atomic():
+        holds[kind]()
+        assert bool(client.list()) == (until_commit is not False)
+    assert not client.list()
+
+
+def hold(lock: contextlib.AbstractContextManager[object]) -> None:
+    with lock:
+        pay()
+
+
+def test_only_a_lock_for_rows_gets_the_default_timeout(client: fencelock.Client) -> None:
+    def default(lock: fencelock.Lock) -> float | None:
+        with _kept.waiting(_kept.find_open(), lock, None) as limit:
+            return limit
+
+    plain, short = client.lock("a"), client.lock("b", until_commit=False)
+    with transaction.atomic():
+        assert default(plain) == default(client.lock_all([short, plain])._first) == 20
+        assert default(short) is default(client.election("a")._lock) is None
+
+
+def test_a_failed_set_gives_its_kept_lease_back(client: fencelock.Client) -> None:
+    with client.lock("b").acquire() as other, ThreadPoolExecutor(1) as pool:
+
+        def request() -> None:
+            with contextlib.closing(connection), transaction.atomic():
+                hold(client.lock("a"))
+                assert client.lock_all(["a", other.name]).try_acquire() is None
+                with pytest.raises(fencelock.AcquireTimeoutError, match='keeps "a"'):
+                    client.lock_all(["a", other.name]).acquire(0.01)
+
+        pool.submit(request).result()
+    assert not is_taken(client)
+
+
+def test_the_end_of_a_released_set_leaves_a_later_acquire_alone(client: fencelock.Client) -> None:
+    with transaction.atomic(), client.lock_all(["a", "b"]) as leases:
+        leases.release()
+        lease = client.lock("a").acquire()
+        with pytest.raises(fencelock.NotHeldError):
+            leases.release()
+    assert [one.name for one in client.list()] == ["a"]
+    lease.release()
+
+
+def test_a_kept_lease_reports_its_loss_to_a_later_request(client: fencelock.Client) -> None:
+    lost: list[fencelock.Lease] = []
+    with pytest.raises(fencelock.LockLostError), transaction.atomic():
+        hold(client.lock("a"))
+        for _ in range(2):
+            hold(client.lock("a", on_lost=lost.append))
+        lose(client)
+    eventually(lambda: lost)
+    assert len(lost) == 1
+
+
+def test_a_transaction_releases_its_locks_together(own_server: Server) -> None:
+    with fencelock.connect(own_server.url) as locks, contextlib.ExitStack() as stack:
+        stack.enter_context(transaction.atomic())
+        for row in range(200):
+            hold(locks.lock(f"row-{row}", ttl=600))
+        # A commit would also renew the leases.
+        transaction.set_rollback(True)
+        assert own_server.count_scripts(stack.close) < 20
+        assert not locks.list()
+
+
+def test_the_transaction_of_an_ended_thread_frees_its_lock(
+    program: Callable[[str], Program],
+) -> None:
+    assert program(DJANGO + ABANDONED).end() == (0, "")
+
+
+DJANGO = """
+import fencelock, gc, os, sys, threading
+import django
+from django.conf import settings
+from django.db import connection, transaction
+
+database = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
+settings.configure(DATABASES={"default": database})
+django.setup()
+client = fencelock.connect()
+"""
+
+ABANDONED = """
+import warnings
+from fencelock._transactions import _abandoned
+
+def request():
+    transaction.atomic().__enter__()
+    client.lock("a", ttl=600).acquire().release()
+
+warnings.simplefilter("ignore", ResourceWarning)
+_abandoned.LOOK_INTERVAL = 0.05
+gc.disable()
+thread = threading.Thread(target=request)
+thread.start()
+thread.join()
+client.lock("a").acquire(HANG_LIMIT / 2).release()
+"""
+
+FORKED = """
+with transaction.atomic():
+    client.lock("a").acquire().release()
+    if (child := os.fork()) == 0:
+        client.lock("b").acquire().release()
+        print([one.name for one in client.list()], flush=True)
+        os._exit(0)
+    os.waitpid(child, 0)
+connection.connection.close()
+"""
+
+
+def test_a_forked_child_is_outside_its_parents_transaction(
+    program: Callable[[str], Program],
+) -> None:
+    assert program(DJANGO + FORKED).end() == (0, "['a']\n")
+
+
+def test_an_exit_inside_a_transaction_frees_its_lock(
+    client: fencelock.Client, program: Callable[[str], Program]
+) -> None:
+    code = """
+import warnings
+warnings.simplefilter("ignore", ResourceWarning)
+transaction.atomic().__enter__()
+with client, client.lock("a", ttl=600):
+    pass
+"""
+    assert program(DJANGO + code).end() == (0, "")
+    assert not is_taken(client)
+
+
+@pytest.mark.parametrize("begin", ["around async_to_sync", "by sync_to_async"])
+def test_a_coroutine_is_inside_the_transaction_of_its_queries(
+    client: fencelock.Client, url: str, monkeypatch: pytest.MonkeyPatch, begin: str
+) -> None:
+    # asgiref would leave the main thread marked as one of its own for later tests.
+    monkeypatch.setattr(SyncToAsync, "threadlocal", threading.local())
+
+    async def view() -> None:
+        async with fencelock.aio.connect(url) as locks, locks.lock("a"):
+            await sync_to_async(pay)()
+        # The synchronous API gets the same lease.
+        await sync_to_async(hold)(client.lock("a"))
+        assert is_taken(client)
+
+    async def atomic_view() -> None:
+        block = transaction.atomic()
+        await sync_to_async(block.__enter__)()
+        try:
+            await view()
+        finally:
+            await sync_to_async(block.__exit__)(None, None, None)
+
+    if begin == "by sync_to_async":
+        async_to_sync(atomic_view)()
+    else:
+        transaction.atomic(async_to_sync(view))()
+    assert not is_taken(client)

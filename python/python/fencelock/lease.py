@@ -86,10 +86,8 @@ class Lease(LeaseBase):
             UnavailableError: The server did not confirm the release. It is retried in the
                 background until the lease ends.
         """
-        if not (_kept.finders and _kept.keep(self)):
-            self._release_now()
-
-    def _release_now(self) -> None:
+        if _kept.finders and _kept.keep(self):
+            return
         try:
             if self._lock._options.linger is not None and self._native.hand_on():
                 return
@@ -131,13 +129,13 @@ class Lease(LeaseBase):
 
     def _release_at_scope_end(self) -> None:
         """Releases the lease at the end of its scope. Waits only if `confirm_release` is on."""
-        if _kept.finders and _kept.keep(self):
-            return
         if not self._lock._options.confirm_release:
+            if _kept.finders and _kept.keep(self):
+                return
             hub = _greenlets.current_hub() if "greenlet" in sys.modules else None
             if self._native.leave_at_once(None if hub is None else hub.native):
                 return
-        self._release_now()
+        self.release()
 
     def on_lost(self, callback: Callable[[Lease], object]) -> None:
         """Calls `callback(lease)` once when the lease is lost.

@@ -10,22 +10,32 @@ Django has no signals for transactions, so this module wraps methods of its conn
 from __future__ import annotations
 
 import functools
+import threading
 from collections.abc import Callable
+from contextvars import ContextVar
 from typing import Any
+from weakref import ref
 
 import django
 from django.conf import settings
-from django.db import DatabaseError, connections
+from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorWrapper
 
 from fencelock import _native
 from fencelock._scopes._commits import before_commit, note_transaction
+from fencelock._scopes._tracking import is_in_event_loop
 from fencelock._transactions._kept import PendingJob, Transaction, finders
 from fencelock._transactions._statements import is_write
 
 _ATTRIBUTE = "_fencelock_transaction"
 """The attribute of a connection that has its `_DjangoTransaction`."""
+
+_begun: ContextVar[tuple[ref[_DjangoTransaction], ...]] = ContextVar("fencelock.django", default=())
+"""The `atomic` blocks that the current context has begun.
+
+`async_to_sync` and `sync_to_async` pass it between a coroutine and the thread of its queries.
+"""
 
 
 class _DjangoTransaction(Transaction):
@@ -34,8 +44,19 @@ class _DjangoTransaction(Transaction):
     def __init__(self, connection: Any) -> None:
         super().__init__()
         self._connection = connection
+        self._generation = _native.fork_generation()
+        self.thread = threading.get_ident()
         # `on_commit` refuses these jobs, which have run outside `atomic` with autocommit off.
         self._manual_jobs: list[PendingJob] = []
+
+    def counts(self) -> bool:
+        """Whether this process may commit the transaction. That of a test never commits."""
+        blocks = self._connection.atomic_blocks
+        return (
+            not self.has_ended
+            and self._generation == _native.fork_generation()
+            and not any(getattr(block, "_from_testcase", False) for block in blocks)
+        )
 
     def add_job(self, job: PendingJob) -> None:
         if self._connection.in_atomic_block:
@@ -55,21 +76,22 @@ def _transaction_of(connection: Any) -> _DjangoTransaction:
     return transaction
 
 
-def _is_in_transaction(connection: Any) -> bool:
-    """Whether a connection has a transaction that this process may commit. A test's never does."""
-    if not (connection.in_atomic_block or _ATTRIBUTE in vars(connection)):
-        return False
-    generation = _native.fork_generation()
-    return (
-        not connection.closed_in_transaction
-        and vars(connection).get("_fencelock_generation", generation) == generation
-        and not any(getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
-    )
+def _begun_in_context() -> list[_DjangoTransaction]:
+    return [one for weak in _begun.get() if (one := weak()) is not None and not one.has_ended]
 
 
-def _find_open() -> list[Transaction]:
-    known = connections.all(initialized_only=True) if settings.configured else ()
-    return [_transaction_of(connection) for connection in known if _is_in_transaction(connection)]
+def _find_open() -> list[_DjangoTransaction]:
+    found = [
+        _transaction_of(connection)
+        for connection in (connections.all(initialized_only=True) if settings.configured else ())
+        if _ATTRIBUTE in vars(connection)
+        or (connection.in_atomic_block and not connection.closed_in_transaction)
+    ]
+    if (begun := _begun_in_context()) and is_in_event_loop():
+        # asgiref runs a coroutine's queries in the thread that has begun the transaction, which
+        # is never that of the event loop.
+        found += [one for one in begun if one.thread != threading.get_ident()]
+    return [one for one in found if one.counts()]
 
 
 def _check(connection: Any) -> None:
@@ -101,10 +123,6 @@ def _commit(method: Any, connection: Any) -> None:
     _check(connection)
     try:
         method(connection)
-    except DatabaseError:
-        # The transaction may still be open, as on a busy SQLite. It ends with the rollback that
-        # `atomic` or the program sends next.
-        raise
     except BaseException:
         _end(connection, has_committed=False)
         raise
@@ -125,16 +143,21 @@ def _close(method: Any, connection: Any) -> None:
 
 
 def _set_autocommit(
-    method: Any, connection: Any, autocommit: bool, *args: Any, **kwargs: Any
+    method: Any,
+    connection: Any,
+    autocommit: bool,
+    force_begin_transaction_with_broken_autocommit: bool = False,
 ) -> None:
+    is_atomic = force_begin_transaction_with_broken_autocommit
     # With SQLite and MySQL, turning autocommit on commits an open transaction.
     is_commit = autocommit and _ATTRIBUTE in vars(connection) and not connection.in_atomic_block
     if is_commit:
         _check(connection)
-    method(connection, autocommit, *args, **kwargs)
+    method(connection, autocommit, is_atomic)
     if is_commit:
         _end(connection, has_committed=True)
-    connection._fencelock_generation = _native.fork_generation()
+    elif is_atomic and not autocommit:
+        _begun.set(tuple(map(ref, [*_begun_in_context(), _transaction_of(connection)])))
     note_transaction(connection, is_open=not connection.autocommit)
 
 

@@ -12,6 +12,8 @@ from importlib.machinery import ModuleSpec
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Final
 
+from fencelock._process import _events
+
 if TYPE_CHECKING:
     # PyInstaller packs only the modules that an import statement names.
     from fencelock._transactions import _django, _sqlalchemy, _sqlalchemy_orm  # noqa: F401
@@ -22,6 +24,19 @@ _HOOKS: Final = {
     "sqlalchemy.orm": "fencelock._transactions._sqlalchemy_orm",
 }
 """For each module of a framework, the module whose import installs its hooks."""
+
+
+def _install_hooks(framework: str) -> None:
+    try:
+        importlib.import_module(_HOOKS[framework])
+    except Exception as error:
+        # An error here would fail the program's own import of the framework.
+        _events.logger.warning(
+            "the transactions of %s keep no locks, as its hooks can't be installed (%r); use a "
+            "supported version, or take each lock around its transaction",
+            framework,
+            error,
+        )
 
 
 class _HookingLoader:
@@ -37,7 +52,7 @@ class _HookingLoader:
         if module.__spec__ is not None:
             module.__loader__ = module.__spec__.loader = self._loader
         self._loader.exec_module(module)
-        importlib.import_module(_HOOKS[module.__name__])
+        _install_hooks(module.__name__)
 
 
 class _ImportWatcher:
@@ -59,7 +74,6 @@ class _ImportWatcher:
 def attach() -> None:
     """Installs the hooks of the imported frameworks now, and of the others at their import."""
     sys.meta_path.insert(0, _ImportWatcher())
-    for framework, hooks in _HOOKS.items():
-        # A documentation tool may have put a mock there.
-        if isinstance(sys.modules.get(framework), ModuleType):
-            importlib.import_module(hooks)
+    for framework in _HOOKS:
+        if sys.modules.get(framework) is not None:
+            _install_hooks(framework)

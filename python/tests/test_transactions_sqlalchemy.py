@@ -1,0 +1,286 @@
+"""When a transaction of SQLAlchemy counts, and who is inside it.
+
+conformance/transactions has the programs that all frameworks share.
+"""
+
+import asyncio
+import contextlib
+import contextvars
+import gc
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Annotated, Any
+
+import pytest
+from fastapi import Depends, FastAPI
+from sqlalchemy import Engine, create_engine, event, exc, select, text
+from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sessionmaker
+
+import fencelock
+import fencelock.aio
+from conftest import Program, eventually
+from fencelock._transactions._statements import is_write
+from fencelock.fastapi import locked
+
+pytestmark = pytest.mark.file
+
+UPDATE = text("UPDATE account SET balance = balance + 1")
+
+
+class Model(DeclarativeBase):
+    pass
+
+
+class Account(Model):
+    __tablename__ = "account"
+    id: Mapped[int] = mapped_column(primary_key=True)
+    balance: Mapped[int] = mapped_column(default=0)
+
+
+@pytest.fixture
+def engine(tmp_path: Path) -> Iterator[Engine]:
+    engine = create_engine(f"sqlite:///{tmp_path}/data")
+    Model.metadata.create_all(engine)
+    with Session(engine) as session, session.begin():
+        session.add(Account(id=1))
+    yield engine
+    engine.dispose()
+
+
+def is_taken(client: fencelock.Client) -> bool:
+    return bool(client.inspect("a").holders)
+
+
+def is_kept(client: fencelock.Client) -> bool:
+    """Acquires and releases the lock, and returns whether it is still taken."""
+    client.lock("a", ttl=600).acquire(0).release()
+    return is_taken(client)
+
+
+def balance(engine: Engine) -> int:
+    with Session(engine) as session:
+        return session.get_one(Account, 1).balance
+
+
+WORK: dict[str, tuple[Callable[[Session], object], bool]] = {
+    "nothing": (lambda session: None, False),
+    "query": (lambda session: session.scalars(select(Account)).all(), False),
+    "textual query": (lambda session: session.execute(text(" select 1")).all(), False),
+    "savepoint": (lambda session: session.begin_nested().rollback(), False),
+    "new object": (lambda session: session.add(Account()), True),
+    "changed object": (lambda session: setattr(session.get(Account, 1), "balance", 5), True),
+    "deleted object": (lambda session: session.delete(session.get(Account, 1)), True),
+    "textual write": (lambda session: session.execute(UPDATE), True),
+    "driver's write": (lambda session: session.connection().exec_driver_sql(UPDATE.text), True),
+}
+
+
+@pytest.mark.parametrize("end", ["commit", "rollback", "close", "invalidate"])
+@pytest.mark.parametrize("work", WORK)
+def test_a_session_counts_after_a_change(
+    client: fencelock.Client, engine: Engine, work: str, end: str
+) -> None:
+    do, counts = WORK[work]
+    with Session(engine) as session:
+        do(session)
+        assert is_kept(client) == counts
+        getattr(session, end)()
+        assert not is_taken(client)
+        assert not is_kept(client)
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "/* update */ (select 'delete; x') -- ; insert",
+        "WITH a AS (SELECT 1 FOR NO KEY UPDATE) SELECT last_update FROM a FOR UPDATE",
+        "SET LOCAL lock_timeout = 5; SELECT 1;",
+        "RELEASE SAVEPOINT s",
+    ],
+)
+def test_a_statement_only_reads(sql: str) -> None:
+    assert not is_write(sql)
+
+
+@pytest.mark.parametrize(
+    "sql",
+    ["-- select\nupdate a set b = 1", "WITH a AS (DELETE FROM b) SELECT 1", "SELECT 1; CALL pay()"],
+)
+def test_a_statement_may_write(sql: str) -> None:
+    assert is_write(sql)
+
+
+def test_a_connection_in_autocommit_mode_keeps_no_lock(
+    client: fencelock.Client, engine: Engine
+) -> None:
+    with engine.connect().execution_options(isolation_level="AUTOCOMMIT") as connection:
+        connection.execute(UPDATE)
+        assert not is_kept(client)
+
+
+def test_a_failed_flush_frees_the_lock(client: fencelock.Client, engine: Engine) -> None:
+    with Session(engine) as session:
+        session.add(Account(id=1))
+        assert is_kept(client)
+        with pytest.raises(exc.IntegrityError):
+            session.commit()
+        assert not is_taken(client)
+
+
+@pytest.mark.parametrize("mode", ["rollback_only", "create_savepoint"])
+def test_a_joined_session_leaves_the_lock_and_the_job_to_its_connection(
+    client: fencelock.Client, engine: Engine, mode: Any
+) -> None:
+    with engine.connect() as connection:
+        connection.begin()
+        with Session(connection, join_transaction_mode=mode) as session:
+            with client.lock("a"):
+                assert client.once("job", "1", lambda: session.add(Account()))
+            session.commit()
+        assert is_taken(client)
+    assert not is_taken(client)
+    assert client.once("job", "1", lambda: None)
+
+
+def test_the_transaction_of_a_test_does_not_count(client: fencelock.Client, engine: Engine) -> None:
+    with engine.connect().execution_options(fencelock_test_transaction=True) as connection:
+        connection.begin()
+        with Session(connection, join_transaction_mode="create_savepoint") as session:
+            session.execute(UPDATE)
+            assert is_kept(client)
+            session.commit()
+            assert not is_kept(client)
+            session.execute(UPDATE)
+            assert is_kept(client)
+            client.force_release("a")
+            with pytest.raises(fencelock.LockLostError):
+                session.commit()
+
+
+def test_a_session_on_two_databases_keeps_the_lock_for_both_commits(
+    client: fencelock.Client, engine: Engine
+) -> None:
+    other, taken = create_engine("sqlite://"), []
+    for one in (engine, other):
+        event.listen(one, "commit", lambda _connection: taken.append(is_taken(client)))
+    make = sessionmaker(engine)
+    event.listen(make, "after_commit", lambda _session: taken.append(is_taken(client)))
+    with make.begin() as session, client.lock("a"):
+        session.execute(UPDATE)
+        session.execute(text("CREATE TABLE log (id)"), bind_arguments={"bind": other})
+    other.dispose()
+    assert taken == [True, True, False]
+
+
+def test_a_thread_of_a_pool_leaves_a_transaction_with_its_request(
+    client: fencelock.Client, engine: Engine
+) -> None:
+    def serve(step: Callable[..., Any], *args: object) -> Any:
+        return pool.submit(contextvars.copy_context().run, step, *args).result()
+
+    with ThreadPoolExecutor(1) as pool, Session(engine) as session:
+        assert serve(lambda: (session.execute(UPDATE), is_kept(client)))[1]
+        assert serve(client.lock("a").try_acquire) is None
+        session.commit()
+        assert not is_taken(client)
+
+
+def test_an_abandoned_session_frees_its_locks_and_closes_its_client(
+    client: fencelock.Client, url: str, engine: Engine
+) -> None:
+    session = Session(engine)
+    session.begin_nested()
+    with fencelock.connect(url) as own, own.lock("a", ttl=600):
+        own.once("job", "1", lambda: session.execute(UPDATE))
+    assert is_taken(client)
+    session = Session()
+    gc.collect()
+    eventually(lambda: not client.list())
+    with pytest.raises(fencelock.ClosedError):
+        own.lock("b").acquire()
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_dependency_of_fastapi_commits_under_the_lock(
+    client: fencelock.Client, url: str, engine: Engine, is_async: bool
+) -> None:
+    app, taken = FastAPI(), []
+
+    def open_session() -> Iterator[Session]:
+        with Session(engine) as session, session.begin():
+            yield session
+            taken.append(is_taken(client))
+
+    def pay(session: Annotated[Session, Depends(open_session)]) -> None:
+        with client.lock("a"):
+            session.get_one(Account, 1).balance += 1
+
+    async def pay_async(session: Annotated[Session, Depends(open_session)]) -> None:
+        session.get_one(Account, 1).balance += 1
+
+    async def request() -> None:
+        async def ignore(*_message: object) -> Any:
+            pass
+
+        async with fencelock.aio.connect(url) as locks:
+            lock = [locked("a", scope="function", client=locks)] if is_async else []
+            app.post("/", dependencies=lock)(pay_async if is_async else pay)
+            scope = {"type": "http", "method": "POST", "path": "/", "query_string": b""}
+            await app(scope | {"headers": []}, ignore, ignore)
+
+    asyncio.run(request())
+    assert (taken, balance(engine), is_taken(client)) == ([True], 1, False)
+
+
+def test_a_lent_lease_takes_on_loss_from_its_new_request(url: str, engine: Engine) -> None:
+    async def main() -> None:
+        async with fencelock.aio.connect(url) as locks:
+            with Session(engine) as session:
+                async with locks.lock("a"):
+                    session.execute(UPDATE)
+                with contextlib.suppress(fencelock.LockLostError):
+                    async with locks.lock("a", on_loss="event") as lease:
+                        await locks.force_release("a")
+                        await lease.wait_lost()
+                        await locks.inspect("a")
+                        steps.append("continued")
+
+    steps: list[str] = []
+    asyncio.run(main())
+    assert steps == ["continued"]
+
+
+WRITE = """
+import sqlalchemy.orm
+engine = sqlalchemy.create_engine("sqlite://")
+session = sqlalchemy.orm.Session(engine)
+session.execute(sqlalchemy.text("CREATE TABLE log (id)"))
+"""
+LOCK = """
+import fencelock
+client = fencelock.connect()
+client.lock("a").acquire().release()
+print(len(client.list()), type(sqlalchemy.__loader__).__name__)
+session.commit()
+print(len(client.list()))
+engine.dispose()
+"""
+
+
+@pytest.mark.parametrize(
+    "imports", ["import fencelock", "import sqlalchemy, fencelock", "import sqlalchemy.orm"]
+)
+def test_a_write_before_the_first_lock_counts(
+    program: Callable[[str], Program], imports: str
+) -> None:
+    assert program(imports + WRITE + LOCK).end() == (0, "1 SourceFileLoader\n0\n")
+
+
+def test_a_program_without_a_framework_imports_none(program: Callable[[str], Program]) -> None:
+    code = """
+import fencelock, sys
+with fencelock.connect() as client, client.lock("a"):
+    print({"django", "sqlalchemy"} & sys.modules.keys(), fencelock._transactions._kept.finders)
+"""
+    assert program(code).end() == (0, "set() []\n")
