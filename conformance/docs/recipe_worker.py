@@ -1,9 +1,9 @@
-"""Calls the functions of one recipe for test_recipes.py: `recipe_worker.py MODULE`.
+"""Calls the functions of one recipe for test_recipes.py: `recipe_worker.py MODULE [transaction]`.
 
 Each line of input is a call: the function's name and its arguments, in JSON. An argument such as
 "@compute" stands for a callback, which reports its arguments and waits for the test's answer. Each
 line of output is an event: a callback's name, "returned" or "raised", and its values.
-recipe_worker.mjs does the same in Node.
+recipe_worker.mjs does the same in Node. With `transaction`, each call is inside one of SQLAlchemy.
 """
 
 from __future__ import annotations
@@ -17,7 +17,9 @@ import sys
 import threading
 import time
 from collections import Counter
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
@@ -56,18 +58,41 @@ def ask_before_next_release() -> None:
 
 
 def to_argument(value: Any) -> Any:
-    return partial(ask, value[1:]) if isinstance(value, str) and value.startswith("@") else value
+    return (
+        partial(ask, value[1:])
+        if isinstance(value, str) and value.startswith("@")
+        else value
+    )
 
 
 def set_clock(seconds: float) -> None:
     time.time = lambda: seconds
 
 
+@contextmanager
+def transaction_if_asked() -> Iterator[None]:
+    if "transaction" not in sys.argv:
+        yield
+        return
+    # Imported here, so that the other workers start sooner.
+    import sqlalchemy
+
+    with sqlalchemy.create_engine(
+        "sqlite://", poolclass=sqlalchemy.NullPool
+    ).begin() as connection:
+        connection.exec_driver_sql("CREATE TABLE entry (id)")
+        yield
+
+
 async def call_async(function: Any, *arguments: Any) -> object:
     """Awaits a function. Its callbacks run in the default executor, which waiters must not fill."""
-    return await function(
-        *(partial(asyncio.to_thread, one) if callable(one) else one for one in arguments)
-    )
+    with transaction_if_asked():
+        return await function(
+            *(
+                partial(asyncio.to_thread, one) if callable(one) else one
+                for one in arguments
+            )
+        )
 
 
 def main(module: str) -> None:
@@ -76,13 +101,16 @@ def main(module: str) -> None:
     def call(name: str, *arguments: object) -> object:
         if inspect.iscoroutinefunction(function := functions[name]):
             return loop.run_until_complete(call_async(function, *arguments))
-        return function(*arguments)
+        with transaction_if_asked():
+            return function(*arguments)
 
     def call_together(count: int, name: str, *arguments: Any) -> Counter[str]:
         """Makes concurrent calls that end with a callback, and counts their results and errors."""
         calls: list[Any]
         if inspect.iscoroutinefunction(function := functions[name]):
-            calls = [loop.create_task(call_async(function, *arguments)) for _ in range(count)]
+            calls = [
+                loop.create_task(call_async(function, *arguments)) for _ in range(count)
+            ]
             loop.run_until_complete(asyncio.wait(calls))
         else:
             all_started = threading.Event()
