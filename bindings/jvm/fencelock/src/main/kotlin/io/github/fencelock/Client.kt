@@ -4,6 +4,7 @@ import io.github.fencelock.clients.senderOf
 import io.github.fencelock.generated.HolderDetails
 import io.github.fencelock.generated.Inspected
 import io.github.fencelock.generated.detachedName
+import io.github.fencelock.generated.hasLeases
 import io.github.fencelock.generated.listLocks
 import kotlinx.coroutines.runBlocking
 import java.lang.ref.Cleaner
@@ -175,8 +176,10 @@ public open class Client internal constructor(internal val handle: Long, interna
         label: String = "",
         group: String? = null,
         outlastOutage: Boolean = false,
+        untilCommit: Boolean = true,
     ): Lock {
         var lock = Lock(this, name).renew(renew).shared(shared).label(label).outlastOutage(outlastOutage)
+        if (!untilCommit) lock = lock.untilCommit(false)
         if (minReplicas != REPLICAS_OF_URL) lock = lock.minReplicas(minReplicas)
         slots?.let { lock = lock.slots(it) }
         ttl?.let { lock = lock.ttl(it) }
@@ -238,7 +241,7 @@ public open class Client internal constructor(internal val handle: Long, interna
         options(Lock(this, callUniffi { detachedName(text) })).adopting(text)
 
     /** Returns an election, in which the holder of the lock with this name is the leader. Nothing is sent yet. */
-    public fun election(name: String): Election = Election(this, lock(name))
+    public fun election(name: String): Election = Election(this, lock(name).forCampaign())
 
     /**
      * Returns a job that runs on only one host for each tick. A tick is a string that is the same on all hosts, such as
@@ -309,6 +312,8 @@ public open class Client internal constructor(internal val handle: Long, interna
     /**
      * Fails every waiting call with [ClosedException], releases every lease and closes the connections. It gives up
      * once the server has confirmed no release for about 1 s, and not at an interrupt. A second call does nothing.
+     *
+     * Inside a transaction of Spring, a client that has leases is closed at the end of that transaction.
      */
     override fun close(): Unit = close(Duration.ZERO)
 
@@ -317,6 +322,11 @@ public open class Client internal constructor(internal val handle: Long, interna
      * holders release them. The remaining leases are then released.
      */
     public open fun close(grace: Duration) {
+        val outermost = transactionsAround().lastOrNull()?.takeIf { callUniffi { hasLeases(handle) } }
+        if (outermost == null) closeNow(grace) else outermost.kept.postpone { closeNow(grace) }
+    }
+
+    private fun closeNow(grace: Duration) {
         if (grace > Duration.ZERO) runningJobs.delayClose()
         uninterruptibly { callUniffi { closeClient(handle, grace.toMillis()) } }
     }

@@ -74,8 +74,8 @@ internal data class Sharing(val isShared: Boolean, val slots: Int?) {
     val isExclusive: Boolean get() = !isShared && slots == null
 }
 
-/** A hold whose lease is renewed in the background. */
-internal class RenewedHold(override val lease: Lease) : ThreadHold() {
+/** A hold whose lease is renewed in the background, or has a lease time and was taken inside a transaction. */
+internal class LeaseHold(override val lease: Lease) : ThreadHold() {
     override val fence: Long get() = lease.fence
     override val isHeld: Boolean get() = lease.isHeld
 

@@ -1,5 +1,6 @@
 package io.github.fencelock
 
+import io.github.fencelock.generated.keepLease
 import io.github.fencelock.generated.releasedBefore
 import kotlinx.coroutines.future.await
 import java.time.Duration
@@ -28,6 +29,8 @@ import kotlin.time.Duration as KotlinDuration
  * }
  * ```
  *
+ * A lease that is released inside a transaction of Spring stays held until that ends: see [Lock.untilCommit].
+ *
  * Release or close every lease. If a forgotten lease is garbage-collected, its renewal stops, a warning names the lock,
  * and the lock expires.
  */
@@ -53,6 +56,15 @@ public class Lease internal constructor(
     @Volatile
     private var endListener: (() -> Unit)? = null
 
+    /** Whether a transaction has kept the lease, so that a release outside of it must ask the core, too. */
+    @Volatile
+    internal var wasKept = false
+        private set
+
+    /** The last run of this lease's job. The server can't tell of it before the commit of its transaction. */
+    @Volatile
+    internal var finishedJob: FinishedJob? = null
+
     /** How many replicas had the lock when it was granted; 0 without `minReplicas`. */
     public val replicas: Int
         get() = IntArray(1).also { Native.fencelock_lease_replicas(state.handle, it, null) }[0]
@@ -66,9 +78,10 @@ public class Lease internal constructor(
 
     internal val events: Events get() = client.events
 
-    /** Whether the job had already finished for the tick of this lease. */
+    /** Whether the job has finished for this lease's tick or period: before the acquire, or in an open transaction. */
     internal val isDone: Boolean
-        get() = IntArray(1).also { Native.fencelock_lease_is_done(state.handle, it, null) }[0] != 0
+        get() = finishedJob?.isUndone == false ||
+            IntArray(1).also { Native.fencelock_lease_is_done(state.handle, it, null) }[0] != 0
 
     /** Whether the lease is held at this moment. Reading it sends no request to the server. */
     public val isHeld: Boolean
@@ -145,8 +158,12 @@ public class Lease internal constructor(
      * exception could make the caller repeat the work. With [Lock.confirmRelease] off, the call does not wait for the
      * server.
      */
-    override fun close() {
-        if (state.handle != 0L) endScope { awaitReleaseBlocking(beginRelease(mayBlock(), isScopeEnd = true)) }
+    override fun close(): Unit = closeIn(joinedTransactions())
+
+    /** As [close], inside these transactions only. The Spring starter calls it. */
+    @JvmName("closeIn")
+    internal fun closeIn(joined: List<SpringTransaction>) {
+        if (state.handle != 0L) endScope { awaitReleaseBlocking(beginRelease(mayBlock(), isScopeEnd = true, joined)) }
     }
 
     /**
@@ -184,7 +201,8 @@ public class Lease internal constructor(
      * @throws LockLostException if the lease was lost
      * @throws NotHeldException if the lease was released
      * @throws InvalidArgumentException if `keep` is out of range. The lease is still held
-     * @throws UnsupportedException on ZooKeeper, and with `shared`, `slots`, `linger` or `once`. It is still held
+     * @throws UnsupportedException on ZooKeeper, and with `shared`, `slots`, `linger` or `once`, and if a transaction
+     * keeps the lease. It is still held
      * @throws UnavailableException if the server could not be reached. The lock is released in the background
      */
     @JvmOverloads
@@ -267,6 +285,34 @@ public class Lease internal constructor(
         cleanUp()
     }
 
+    /** Releases a lease that a transaction has kept until its end. */
+    internal fun releaseNow() = awaitReleaseBlocking(requestRelease(mayBlock(), isScopeEnd = false))
+
+    /** Returns a lent lease that has not reached the program to its transactions. */
+    internal fun giveBack() {
+        if (!keepIn(emptyList())) releaseNoWait()
+    }
+
+    /**
+     * Offers the release to these transactions, and to those that have lent the lease. Returns whether it stays held.
+     *
+     * @throws NotHeldException if a transaction keeps the lease, and the program has released it before
+     */
+    internal fun keepIn(joined: List<SpringTransaction>): Boolean {
+        val handle = state.handle
+        if (handle == 0L || (joined.isEmpty() && !wasKept)) return false
+        val keepers = joined.map { it.kept }
+        // The transactions must know the lease first, as another thread may end them.
+        keepers.forEach { it.leases[handle] = this }
+        if (!callUniffi { keepLease(keepers.map { it.number }, handle) }) {
+            keepers.forEach { it.leases.remove(handle) }
+            return false
+        }
+        wasKept = true
+        lossListeners.clear()
+        return true
+    }
+
     /** Frees a lease that its set has released. */
     internal fun free(mayBeLost: Boolean) {
         if (mayBeLost) state.lost = lostReason
@@ -303,7 +349,14 @@ public class Lease internal constructor(
      * Starts a release; `isScopeEnd` is true at the end of a scope, where `confirmRelease` applies. Returns the ID of
      * the call whose event brings the result, or null if there is nothing to wait for.
      */
-    private fun beginRelease(mayBlock: Boolean, isScopeEnd: Boolean = false): Long? {
+    private fun beginRelease(
+        mayBlock: Boolean,
+        isScopeEnd: Boolean = false,
+        joined: List<SpringTransaction> = joinedTransactions(),
+    ): Long? = if (keepIn(joined)) null else requestRelease(mayBlock, isScopeEnd)
+
+    /** As [beginRelease], whatever transaction is open. */
+    private fun requestRelease(mayBlock: Boolean, isScopeEnd: Boolean): Long? {
         val (handle, callId) = state.take() to client.events.nextCallId()
         if (handle == 0L) throw releasedBefore(name).toException()
         val (done, error) = IntArray(1) to LongArray(1)

@@ -146,9 +146,35 @@ public class Leases internal constructor(private val leases: List<Lease>) :
         beginRelease(mayBlock(), isScopeEnd).join()?.let { throw it.withCallerFrames() }
     }
 
-    /** Starts the release. The future's value is its error, or null. */
+    /** Releases leases that a transaction has kept until its end. */
+    internal fun releaseNow() {
+        requestRelease(mayBlock(), isScopeEnd = false).join()?.let { throw it }
+    }
+
+    /** Starts the release of the leases that no transaction keeps. The future's value is its error, or null. */
     private fun beginRelease(mayBlock: Boolean, isScopeEnd: Boolean): CompletableFuture<FencelockException?> {
         stopWatching()
+        val joined = joinedTransactions()
+        if (joined.isEmpty() && leases.none { it.wasKept }) return requestRelease(mayBlock, isScopeEnd)
+        val left = leases.filter { it.handle != 0L }
+        val secondReleases = ArrayList<FencelockException>()
+        val unkept = left.filterNot { lease ->
+            try {
+                lease.keepIn(joined)
+            } catch (releasedBefore: NotHeldException) {
+                secondReleases += releasedBefore
+                true
+            }
+        }
+        if (unkept.size == left.size) return requestRelease(mayBlock, isScopeEnd)
+        val failure = runCatching(::check).exceptionOrNull() as? LockLostException
+            ?: secondReleases.takeIf { it.size == left.size }?.first()
+        if (unkept.isEmpty()) return CompletableFuture.completedFuture(failure)
+        return Leases(unkept).requestRelease(mayBlock, isScopeEnd).thenApply { failure ?: it }
+    }
+
+    /** As [beginRelease], whatever transaction is open. */
+    private fun requestRelease(mayBlock: Boolean, isScopeEnd: Boolean): CompletableFuture<FencelockException?> {
         val callId = events.nextCallId()
         val done = IntArray(1)
         val error = LongArray(1)
@@ -168,17 +194,6 @@ public class Leases internal constructor(private val leases: List<Lease>) :
         // The handle must not be freed before this point.
         Reference.reachabilityFence(this)
         checkStatus(status, error)
-    }
-
-    internal companion object {
-        /** Closes unrelated leases together. The Spring starter calls it, as `internal` hides it only from Kotlin. */
-        @JvmStatic
-        @JvmName("closeAll")
-        internal fun closeAll(leases: List<Lease>) {
-            val open = leases.filter { it.handle != 0L }
-            // A single release is faster on the thread's own connection.
-            if (open.size > 1) Leases(open).close() else open.singleOrNull()?.close()
-        }
     }
 }
 

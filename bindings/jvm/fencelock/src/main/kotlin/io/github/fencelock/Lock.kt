@@ -1,6 +1,7 @@
 package io.github.fencelock
 
 import io.github.fencelock.generated.LockOptions
+import io.github.fencelock.generated.acquireInTransaction
 import kotlinx.coroutines.suspendCancellableCoroutine
 import java.lang.ref.Reference
 import java.time.Duration
@@ -8,6 +9,7 @@ import java.util.Optional
 import java.util.concurrent.CompletableFuture
 import kotlin.coroutines.resume
 import kotlin.time.toJavaDuration
+import io.github.fencelock.generated.TransactionAcquire as AcquirePlan
 import kotlin.time.Duration as KotlinDuration
 
 /**
@@ -35,6 +37,8 @@ import kotlin.time.Duration as KotlinDuration
  * ```
  *
  * Locks are not reentrant: a thread that already holds the lock waits for itself. [reentrant] returns one that is.
+ *
+ * A lock that is released inside a transaction of Spring stays held until that transaction ends: see [untilCommit].
  */
 public class Lock private constructor(
     internal val client: Client,
@@ -120,6 +124,19 @@ public class Lock private constructor(
     public fun outlastOutage(outlast: Boolean): Lock = with { copy(outlastOutage = outlast) }
 
     /**
+     * Whether a lease that is released inside a transaction of Spring stays held until that transaction ends. Default
+     * true. Turn it off for a lock that protects no rows.
+     *
+     * With it, the same transaction gets the same lease again, and its commit fails with a [LockLostException] if the
+     * lease has ended. A request that can't share the lease, as a writer after a reader, throws a
+     * [WouldDeadlockException]. A wait without a timeout throws an [AcquireTimeoutException] after 20 s, if it is
+     * inside a transaction or if a transaction of this process keeps the lock.
+     *
+     * fencelock sees the transactions of the calling thread, and no reactive ones.
+     */
+    public fun untilCommit(keep: Boolean): Lock = with { copy(untilCommit = keep) }
+
+    /**
      * Returns a reentrant `java.util.concurrent.locks.Lock` with this name and these options.
      *
      * @param holds The table that records which locks each thread holds. Default: the client's.
@@ -142,10 +159,19 @@ public class Lock private constructor(
         Lock(client, name, options) { sharedOptions(options, outage = 0) }
     }
 
-    /** Makes this lock a drop-in's, which accepts a server that can't keep it. Call it after all other options. */
+    /** Makes this lock a drop-in's. Spring Integration's registry calls it, as `internal` hides it only from Kotlin. */
+    @JvmName("asDropIn")
+    internal fun asDropIn(): Lock = with { copy(dropIn = true) }
+
+    /** Makes this lock a drop-in's, which accepts a server that can't keep it, and which no transaction keeps. */
     @InternalFencelockApi
     @JvmSynthetic
-    public fun forDropIn(): Lock = withFullFirstAttempt
+    public fun forDropIn(): Lock = asDropIn()
+
+    /** Makes this lock an election's, whose waits have no default timeout. */
+    internal fun forCampaign(): Lock = with { copy(campaign = true) }
+
+    internal val followsTransactions: Boolean get() = options.untilCommit && !options.dropIn
 
     /**
      * Makes this lock expire at a fixed time, or at its [maxHold] if that is earlier. Call it after all other options,
@@ -222,13 +248,17 @@ public class Lock private constructor(
      */
     @JvmSynthetic
     public suspend fun acquire(timeout: KotlinDuration = KotlinDuration.INFINITE): Lease =
-        tracingCallers { awaitSuspending(if (timeout.isInfinite()) FOREVER else millis(timeout.toJavaDuration())) }
+        tracingCallers { awaitSuspending(millis(timeout)) }
 
     internal suspend fun acquire(timeout: Duration): Lease = tracingCallers { awaitSuspending(millis(timeout)) }
 
-    private suspend fun awaitSuspending(timeout: Long): Lease = awaitAccepted(beginAcquire(timeout, false)) { outcome ->
-        suspendCancellableCoroutine<Unit> { caller -> outcome.whenComplete { _, _ -> caller.resume(Unit) } }
-    }
+    private suspend fun awaitSuspending(timeout: Long): Lease = borrowOr(timeout) { requestSuspending(it) }
+
+    /** Acquires the lock from the server, whatever a transaction keeps. */
+    internal suspend fun requestSuspending(timeout: Long): Lease =
+        awaitAccepted(beginAcquire(timeout, false)) { outcome ->
+            suspendCancellableCoroutine<Unit> { caller -> outcome.whenComplete { _, _ -> caller.resume(Unit) } }
+        }
 
     /** Acquires the lock if it is free at this moment. Returns null if another client holds it or waits for it. */
     @JvmSynthetic
@@ -298,11 +328,31 @@ public class Lock private constructor(
 
     /** Waits in the queue despite interrupts. The thread stays interrupted. */
     internal fun awaitUninterruptibly(timeout: Long): Lease =
-        awaitAccepted(beginAcquire(timeout, mayBlock())) { it.join() }
+        borrowOr(timeout) { limit -> awaitAccepted(beginAcquire(limit, mayBlock())) { it.join() } }
 
-    internal fun awaitBlocking(timeout: Long, wait: (CompletableFuture<Outcome>) -> Unit = { it.get() }): Lease {
+    internal fun awaitBlocking(timeout: Long): Lease {
         if (Thread.interrupted()) throw InterruptedException()
-        return awaitAccepted(beginAcquire(timeout, mayBlock()), wait)
+        return borrowOr(timeout) { requestBlocking(it) }
+    }
+
+    /** Acquires the lock from the server, whatever a transaction keeps. */
+    internal fun requestBlocking(timeout: Long): Lease = awaitAccepted(beginAcquire(timeout, mayBlock())) { it.get() }
+
+    /** Returns a lease that a transaction of this thread keeps, or else calls `request` with the timeout to use. */
+    private inline fun borrowOr(timeout: Long, request: (Long) -> Lease): Lease {
+        val inside = beginInTransactions(timeout) ?: return request(timeout)
+        return inside.lent.single() ?: inside.givingBackOnFailure { request(inside.timeout) }
+    }
+
+    private fun beginInTransactions(timeout: Long): TransactionAcquire? =
+        transactionsAround().ifEmpty { return null }.let { TransactionAcquire(it, listOf(this), timeout) }
+
+    /** Asks the core what an acquire inside the transactions with these numbers has to do. */
+    internal fun prepareAcquire(transactions: List<Long>): AcquirePlan = try {
+        callUniffi { acquireInTransaction(transactions, client.handle, name, nativeOptions.handle) }
+    } finally {
+        // The options must not be freed before this point.
+        Reference.reachabilityFence(this)
     }
 
     /** Calls `wait` for the outcome of an acquire, and again each time that the engine resumes the acquire. */
@@ -343,7 +393,13 @@ public class Lock private constructor(
     }
 
     private fun acquireAsFuture(timeout: Long): CompletableFuture<Lease> {
-        val pending = beginAcquire(timeout, false)
+        val inside = try {
+            beginInTransactions(timeout)
+        } catch (refused: FencelockException) {
+            return CompletableFuture.failedFuture(refused)
+        }
+        inside?.lent?.single()?.let { return CompletableFuture.completedFuture(it) }
+        val pending = beginAcquire(inside?.timeout ?: timeout, false)
         val site = CallSite()
         val future = CompletableFuture<Lease>()
         future.whenComplete { _, _ -> pending.cancel() }
@@ -351,7 +407,7 @@ public class Lock private constructor(
         pending.outcome.whenCompleteAsync({ outcome, _ ->
             if (outcome.failure != null) {
                 pending.span?.failed(outcome.failure)
-                future.completeExceptionally(site.addTo(outcome.failure))
+                future.completeExceptionally(site.addTo(inside?.explain(outcome.failure) ?: outcome.failure))
             } else {
                 val lease = toLease(pending)
                 if (!future.complete(lease)) lease.releaseNoWait()
@@ -435,6 +491,8 @@ private class PendingAcquire(val outcome: CompletableFuture<Outcome>, private va
 /** Converts an option's duration to ms. An overflow becomes `Long.MAX_VALUE`, which the engine rejects as too long. */
 internal fun wholeMillis(time: Duration): Long =
     if (time.seconds > Long.MAX_VALUE / 2000) Long.MAX_VALUE else time.toMillis()
+
+internal fun millis(time: KotlinDuration): Long = if (time.isInfinite()) FOREVER else millis(time.toJavaDuration())
 
 /** Rounds up to ms, so that a short time does not become zero. */
 internal fun millis(time: Duration): Long = when {

@@ -24,11 +24,11 @@ public class Locks internal constructor(given: List<Lock>) {
      */
     @JvmSynthetic
     public suspend fun acquire(timeout: KotlinDuration = KotlinDuration.INFINITE): Leases =
-        collectLeases(first.acquire(timeout))
+        awaitSuspending(millis(timeout))
 
     /** Acquires all locks if they are free at this moment. Returns null if one is taken. */
     @JvmSynthetic
-    public suspend fun tryAcquire(): Leases? = first.tryAcquire()?.let(::collectLeases)
+    public suspend fun tryAcquire(): Leases? = unlessTaken { awaitSuspending(TRY) }
 
     /**
      * Acquires all locks, runs an action, and always releases the locks. If a lease is lost, the action is cancelled,
@@ -47,19 +47,47 @@ public class Locks internal constructor(given: List<Lock>) {
     /** Acquires all locks, and waits in the queue of each without limit. An interrupt ends the wait. */
     @JvmName("acquire")
     @Throws(InterruptedException::class)
-    public fun acquireBlocking(): Leases = collectLeases(first.acquireBlocking())
+    public fun acquireBlocking(): Leases = awaitBlocking(FOREVER)
 
     /** Acquires all locks, and waits up to the timeout for all together. Zero makes one attempt. */
     @JvmName("acquire")
     @Throws(InterruptedException::class)
-    public fun acquireBlocking(timeout: Duration): Leases = collectLeases(first.acquireBlocking(timeout))
+    public fun acquireBlocking(timeout: Duration): Leases = awaitBlocking(millis(timeout))
 
     /** Acquires all locks if they are free at this moment. The result is empty if one is taken. */
     @JvmName("tryAcquire")
     @Throws(InterruptedException::class)
-    public fun tryAcquireBlocking(): Optional<Leases> = first.tryAcquireBlocking().map(::collectLeases)
+    public fun tryAcquireBlocking(): Optional<Leases> = Optional.ofNullable(unlessTaken { awaitBlocking(TRY) })
 
-    private fun collectLeases(lease: Lease) = Leases(listOf(lease) + locks.drop(1).map { lease.next(it.name) })
+    private suspend fun awaitSuspending(timeout: Long): Leases =
+        tracingCallers { borrowOr(timeout) { set, limit -> set.requestSuspending(limit) } }
+
+    private fun awaitBlocking(timeout: Long): Leases {
+        if (Thread.interrupted()) throw InterruptedException()
+        return borrowOr(timeout, Lock::requestBlocking)
+    }
+
+    /** Takes the leases that this thread's transactions keep, and acquires the other locks as a set by `request`. */
+    private inline fun borrowOr(timeout: Long, request: (Lock, Long) -> Lease): Leases {
+        val around = transactionsAround()
+        if (around.isEmpty()) return Leases(collectLeases(request(first, timeout)))
+        val inside = TransactionAcquire(around, locks, timeout)
+        val missing = locks.filterIndexed { index, _ -> inside.lent[index] == null }
+        if (missing.isEmpty()) return Leases(inside.lent.filterNotNull())
+        val acquired = inside.givingBackOnFailure {
+            val rest = if (missing.size == locks.size) this else Locks(missing)
+            rest.collectLeases(request(rest.first, inside.timeout)).iterator()
+        }
+        return Leases(inside.lent.map { it ?: acquired.next() })
+    }
+
+    private inline fun unlessTaken(acquire: () -> Leases): Leases? = try {
+        acquire()
+    } catch (_: AcquireTimeoutException) {
+        null
+    }
+
+    private fun collectLeases(lease: Lease) = listOf(lease) + locks.drop(1).map { lease.next(it.name) }
 
     override fun toString(): String = "Locks(${locks.joinToString { printable(it.name) }})"
 }

@@ -2,6 +2,8 @@ package io.github.fencelock
 
 import kotlinx.coroutines.CancellationException
 import kotlinx.coroutines.Dispatchers
+import kotlinx.coroutines.currentCoroutineContext
+import kotlinx.coroutines.ensureActive
 import kotlinx.coroutines.flow.Flow
 import kotlinx.coroutines.flow.flow
 import kotlinx.coroutines.runInterruptible
@@ -26,6 +28,9 @@ public class Election internal constructor(private val client: Client, private v
 
     /** Whether a campaign continues through an outage of any length: see [Lock.outlastOutage]. Default false. */
     public fun outlastOutage(outlast: Boolean): Election = Election(client, lock.outlastOutage(outlast))
+
+    /** Whether a leader that resigns inside a transaction leads until that ends: see [Lock.untilCommit]. */
+    public fun untilCommit(keep: Boolean): Election = Election(client, lock.untilCommit(keep))
 
     /**
      * Follows the leader, without being a candidate. The flow emits the present leader and then each change; null while
@@ -100,6 +105,12 @@ public class Once internal constructor(
     /** How long to wait for a host that runs the job. Default: until the job is done. */
     public fun timeout(timeout: Duration): Once = Once(lock, tick, keep, timeout)
 
+    /**
+     * Whether a job inside a transaction of Spring is done only at the commit, and keeps its lock until then. A
+     * rollback, also to a savepoint from before the job's end, lets it run again. Default true.
+     */
+    public fun untilCommit(keep: Boolean): Once = with { untilCommit(keep) }
+
     private fun jobLock() = lock.once(tick, keep)
 
     /**
@@ -113,10 +124,8 @@ public class Once internal constructor(
     @JvmSynthetic
     public suspend fun run(job: suspend (Lease) -> Unit): Boolean {
         val lock = jobLock()
-        return lock.runWithLease(if (timeout == null) lock.acquire() else lock.acquire(timeout)) {
-            if (it.isDone) return@runWithLease false
-            runJob(it, job)
-        }
+        val lease = if (timeout == null) lock.acquire() else lock.acquire(timeout)
+        return lock.runWithLease(lease) { lock.runJob(it, job) }
     }
 
     /** Runs the job as [run], and blocks the thread. A lost lease does not stop the job. */
@@ -124,9 +133,8 @@ public class Once internal constructor(
     @Throws(Exception::class)
     public fun runBlocking(job: Job): Boolean {
         val lock = jobLock()
-        return (if (timeout == null) lock.acquireBlocking() else lock.acquireBlocking(timeout)).use {
-            !it.isDone && runJob(it, job)
-        }
+        val lease = if (timeout == null) lock.acquireBlocking() else lock.acquireBlocking(timeout)
+        return lease.use { lock.runJob(it, job) }
     }
 }
 
@@ -152,6 +160,12 @@ public class Every internal constructor(private val lock: Lock, private val peri
     public fun maxHold(limit: Duration): Every = Every(lock.maxHold(limit), period)
 
     /**
+     * Whether a job inside a transaction of Spring is done only at the commit, and keeps its lock until then. A
+     * rollback, also to a savepoint from before the job's end, lets it run again. Default true.
+     */
+    public fun untilCommit(keep: Boolean): Every = Every(lock.untilCommit(keep), period)
+
+    /**
      * Runs the job if it is due and no other host runs it. Returns whether the job ran here; false comes at once. A
      * lost lease cancels the job. A cancelled job does not count as done, and logs a warning.
      *
@@ -162,7 +176,7 @@ public class Every internal constructor(private val lock: Lock, private val peri
     @JvmSynthetic
     public suspend fun run(job: suspend (Lease) -> Unit): Boolean {
         val lease = jobLock.tryAcquire() ?: return false
-        return jobLock.runWithLease(lease) { runJob(it, job) }
+        return jobLock.runWithLease(lease) { jobLock.runJob(it, job) }
     }
 
     /** Runs the job as [run], and blocks the thread. A lost lease does not stop the job. */
@@ -170,16 +184,18 @@ public class Every internal constructor(private val lock: Lock, private val peri
     @Throws(Exception::class)
     public fun runBlocking(job: Job): Boolean {
         val lease = jobLock.tryAcquireBlocking().orElse(null) ?: return false
-        return lease.use { runJob(it, job) }
+        return lease.use { jobLock.runJob(it, job) }
     }
 }
 
-/** Runs a job, marks it as done, and returns true. */
-private suspend fun runJob(lease: Lease, job: suspend (Lease) -> Unit): Boolean {
+/** Runs a job and marks it as done, unless it is done already. Returns whether it has run. */
+private suspend fun Lock.runJob(lease: Lease, job: suspend (Lease) -> Unit): Boolean {
+    if (lease.isDone) return false
     try {
         job(lease)
         // A cancelled job that returns is not marked either: it may have stopped halfway, at a check of `isActive`.
-        runInterruptible(Dispatchers.IO) { lease.markDone() }
+        currentCoroutineContext().ensureActive()
+        if (!postponeMark(lease)) runInterruptible(Dispatchers.IO) { lease.markDone() }
     } catch (cancelled: CancellationException) {
         // `launch` drops this exception in silence. A lost lease has its own warning and exception.
         if (lease.lostReason == null) {
@@ -192,8 +208,18 @@ private suspend fun runJob(lease: Lease, job: suspend (Lease) -> Unit): Boolean 
     return true
 }
 
-private fun runJob(lease: Lease, job: Job): Boolean {
+private fun Lock.runJob(lease: Lease, job: Job): Boolean {
+    if (lease.isDone) return false
     job.run(lease)
-    lease.markDone()
+    if (!postponeMark(lease)) lease.markDone()
     return true
+}
+
+/** Leaves the mark of a finished job to the commits of this thread's transactions. Returns false if there are none. */
+private fun Lock.postponeMark(lease: Lease): Boolean {
+    val joined = if (followsTransactions) joinedTransactions() else emptyList()
+    val job = FinishedJob(lease, joined.size)
+    lease.finishedJob = job
+    joined.forEach { it.kept.add(job) }
+    return joined.isNotEmpty()
 }

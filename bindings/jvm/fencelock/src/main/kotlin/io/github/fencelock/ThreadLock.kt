@@ -6,6 +6,9 @@ import java.util.concurrent.atomic.AtomicLong
 import java.util.concurrent.locks.Condition
 import java.util.concurrent.locks.ReadWriteLock
 
+/** The longest TTL of a lease without renewal. */
+private val MAX_TTL = Duration.ofHours(24)
+
 /** Each release writes this, and each acquire reads it, to order them in Java's memory model as a local lock would. */
 private val memoryBarrier = AtomicLong()
 
@@ -22,6 +25,10 @@ private val memoryBarrier = AtomicLong()
  * it is unlocked or expires, also if the process ends. A `leaseTime` is rounded up to 50 ms, and zero or less means
  * none. More than 24 h needs an exclusive lock on Redis, and ZooKeeper and Kubernetes support no `leaseTime`. In
  * these cases the call throws an [UnsupportedException].
+ *
+ * A lock that is unlocked inside a transaction of Spring stays held until that ends, as [Lock.untilCommit] describes,
+ * so [lock] can throw an [AcquireTimeoutException]. With a `leaseTime`, that needs a lock that was also taken inside
+ * the transaction. Until the transaction ends, locking again restarts the first `leaseTime`, not a new one.
  */
 public class ThreadLock internal constructor(
     private val lock: Lock,
@@ -168,16 +175,34 @@ public class ThreadLock internal constructor(
     @OptIn(InternalFencelockApi::class)
     private fun acquire(timeout: Long, expiry: Duration?, isInterruptible: Boolean): ThreadHold? {
         if (expiry != null) lock.checkCanExpire("use the option maxHold")
-        val wanted = if (expiry == null) lock.withFullFirstAttempt else lock.expireAfter(expiry)
+        // A transaction can keep only a lease, so a lock with a lease time is one until that transaction ends.
+        val keeper = if (expiry != null && lock.followsTransactions) joinedTransactions().lastOrNull() else null
+        val wanted = when {
+            expiry == null -> lock.withFullFirstAttempt
+            keeper == null -> lock.expireAfter(expiry)
+            else -> lock.renew(false).ttl(Duration.ofMillis(expiryMillis(minOf(expiry, MAX_TTL)))).withFullFirstAttempt
+        }
         val lease = try {
             if (isInterruptible) wanted.awaitBlocking(timeout) else wanted.awaitUninterruptibly(timeout)
-        } catch (_: AcquireTimeoutException) {
+        } catch (timedOut: AcquireTimeoutException) {
+            // `lock` has no result by which to report a transaction's default timeout.
+            if (timeout == FOREVER) throw timedOut
             return null
         }
-        val hold = if (expiry == null) RenewedHold(lease) else ExpiringHold(lease)
+        val hold = if (expiry == null || keeper != null) LeaseHold(lease) else ExpiringHold(lease)
         memoryBarrier.get()
         holds.add(client, name, hold)
+        if (expiry != null) keeper?.kept?.postpone { leaveToServer(hold, lease, expiry) }
         return hold
+    }
+
+    /** Gives a lock with a lease time its fixed expiry, if it is still locked at the end of its transaction. */
+    private fun leaveToServer(hold: ThreadHold, lease: Lease, expiry: Duration) {
+        if (holds.find(client, name) !== hold || !hold.isHeld) return
+        val needsExpiry = lease.wasKept || expiry > MAX_TTL
+        val expiring = ExpiringHold(lease).apply { counts += hold.counts }
+        holds.add(client, name, expiring)
+        if (needsExpiry) expiring.expireAfter(expiry)
     }
 }
 

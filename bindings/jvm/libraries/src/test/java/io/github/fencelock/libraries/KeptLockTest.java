@@ -3,6 +3,7 @@ package io.github.fencelock.libraries;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 
 import io.github.fencelock.Client;
 import io.github.fencelock.Lease;
@@ -24,12 +25,9 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.api.io.TempDir;
 import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.aop.target.SingletonTargetSource;
-import org.springframework.boot.test.system.CapturedOutput;
-import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Primary;
@@ -38,6 +36,8 @@ import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.TransactionExecution;
+import org.springframework.transaction.TransactionExecutionListener;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.annotation.EnableTransactionManagement;
 import org.springframework.transaction.annotation.Propagation;
@@ -78,6 +78,9 @@ class KeptLockTest {
     public Lease plain(String name) {
       return CurrentLease.get();
     }
+
+    @Locked(value = "a", untilCommit = false)
+    public void withoutRows() {}
 
     @Locked("required")
     @Transactional
@@ -220,8 +223,14 @@ class KeptLockTest {
       CompletableFuture<List<Lease>> kept = new CompletableFuture<>();
       var transaction = new FutureTask<>(() -> in("shop", status -> {
         List<Lease> leases = Stream.of("a", "b", "c").map(methods::plain).toList();
-        redis.cli("client", "pause", "300000", "write");
-        kept.complete(leases);
+        // This listener follows the starter's, whose check needs the server.
+        context.getBean("shop", DataSourceTransactionManager.class).addListener(new TransactionExecutionListener() {
+          @Override
+          public void beforeCommit(TransactionExecution execution) {
+            redis.cli("client", "pause", "300000", "write");
+            kept.complete(leases);
+          }
+        });
       }), null);
       new Thread(transaction).start();
       try {
@@ -243,6 +252,7 @@ class KeptLockTest {
     in("shop", status -> {
       methods.requiresNew(methods::required);
       methods.notSupported();
+      methods.withoutRows();
       assertThatThrownBy(methods::never).isInstanceOf(IllegalTransactionStateException.class);
       methods.jakarta();
       context.getBean(Separate.class).inherits();
@@ -318,27 +328,28 @@ class KeptLockTest {
   }
 
   @Test
-  @ExtendWith({OutputCaptureExtension.class, CapturedLog.class})
-  void aMethodThatJoinsInAHookWarnsAndKeepsItsLockThroughAllHooks(CapturedOutput log) {
+  void aMethodThatJoinsInAHookIsRefused() {
     List<String> seen = new ArrayList<>();
+    Runnable hook = () -> {
+      for (Runnable joining : List.<Runnable>of(methods::required, () -> methods.plain("a"))) {
+        assertThatThrownBy(joining::run).isInstanceOf(IllegalTransactionStateException.class)
+            .hasMessageContaining("REQUIRES_NEW");
+      }
+      methods.requiresNew(methods::supports);
+      methods.notSupported();
+      methods.withoutRows();
+      seen.add("taken: " + taken());
+    };
     in("shop", status -> {
       TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
         @Override
         public void afterCommit() {
-          methods.plain("a");
+          hook.run();
         }
       });
-      context.publishEvent((Runnable) () -> {
-        methods.requiresNew(methods::supports);
-        methods.notSupported();
-        methods.required();
-        methods.required();
-        seen.addAll(taken());
-      });
+      context.publishEvent(hook);
     });
-    assertThat(seen).containsExactly("a", "required");
-    assertThat(taken()).isEmpty();
-    assertThat(log).containsOnlyOnce(".required ran in a hook").contains("REQUIRES_NEW").doesNotContain("requiresNew");
+    assertThat(seen).containsExactly("taken: []", "taken: []");
   }
 
   @Test
@@ -358,40 +369,22 @@ class KeptLockTest {
   }
 
   @Test
-  void workThatASavepointHasUndoneKeepsNoLock() {
+  void aJobIsDoneOnlyIfNoDatabaseUndoesIt() {
     in("shop", outer -> {
-      methods.plain("a");
-      in("shop", Propagation.NESTED, nested -> {
-        methods.plain("a");
-        methods.nested(methods::required);
-        lose(methods.plain("b"));
+      in("audit", inner -> in("shop", Propagation.NESTED, nested -> {
+        assertThat(runsOnce()).isTrue();
         nested.setRollbackOnly();
-      });
-      assertThatThrownBy(() -> methods.nested(() -> {
-        throw new IllegalStateException();
-      })).isInstanceOf(IllegalStateException.class);
-      Object savepoint = outer.createSavepoint();
-      methods.supports();
-      outer.rollbackToSavepoint(savepoint);
-      assertThat(taken()).containsExactly("a");
+      }));
+      in("audit", inner -> assertThat(runsOnce()).isTrue());
+      assertThat(runsOnce()).isFalse();
+      outer.setRollbackOnly();
     });
+    in("shop", outer -> in("audit", inner -> assertThat(runsOnce()).isTrue()));
+    assertThat(runsOnce()).isFalse();
   }
 
-  @Test
-  void workThatARollbackHasLeftKeepsItsLock() {
-    in("shop", outer -> {
-      assertThatThrownBy(() -> methods.nested(() -> {
-        in("shop", Propagation.NESTED, TransactionStatus::setRollbackOnly);
-        throw new ArithmeticException();
-      })).isInstanceOf(ArithmeticException.class);
-      in("audit", inner -> {
-        in("shop", Propagation.NESTED, nested -> {
-          methods.plain("a");
-          nested.setRollbackOnly();
-        });
-        assertThat(taken()).containsExactly("a", "nested");
-      });
-    });
+  private boolean runsOnce() {
+    return assertDoesNotThrow(() -> client.once("job", "tick").run(lease -> {}));
   }
 
   @Test
@@ -429,17 +422,5 @@ class KeptLockTest {
       }
       assertThat(TransactionSynchronizationManager.getSynchronizations()).hasSize(1);
     });
-  }
-
-  @Test
-  @ExtendWith({OutputCaptureExtension.class, CapturedLog.class})
-  void aLongWaitWarnsOfADeadlockAndGoesOn(CapturedOutput log) throws Exception {
-    FutureTask<Void> request = new FutureTask<>(() -> in("shop", status -> methods.plain("a")), null);
-    try (Lease other = client.lock("a").ttl(Duration.ofMinutes(5)).acquire()) {
-      new Thread(request).start();
-      await().atMost(Redis.HANG_LIMIT).untilAsserted(() ->
-          assertThat(log).contains("the lock " + other.getName(), "may be a deadlock", "same order", "timeout"));
-    }
-    request.get();
   }
 }

@@ -23,6 +23,8 @@ class SafetyTest {
       service.run(context -> {
         assertThatThrownBy(() -> context.getBean(Client.class).lock("a").acquire())
             .isInstanceOf(UnsupportedException.class);
+        assertThatThrownBy(context.getBean(Client.class).lock("a").reentrant()::tryLock)
+            .isInstanceOf(UnsupportedException.class);
         assertThat(context.getBean(LockRegistry.class).obtain("a").tryLock()).isTrue();
       });
       service.withPropertyValues("fencelock.danger-accept-unsafe-server=true")

@@ -1,5 +1,6 @@
 package io.github.fencelock.spring.boot;
 
+import io.github.fencelock.Client;
 import io.github.fencelock.Lease;
 import io.github.fencelock.NotHeldException;
 
@@ -8,7 +9,7 @@ public final class CurrentLease {
   private static final ThreadLocal<Call> INNERMOST = new ThreadLocal<>();
 
   /** A running call of a locked method. {@code outer} is the call around it, or null. */
-  private record Call(Lease lease, Call outer) {}
+  private record Call(Client client, Lease lease, Call outer) {}
 
   private CurrentLease() {}
 
@@ -27,8 +28,22 @@ public final class CurrentLease {
     return call.lease();
   }
 
-  static void enter(Lease lease) {
-    INNERMOST.set(new Call(lease, INNERMOST.get()));
+  static boolean exists() {
+    return INNERMOST.get() != null;
+  }
+
+  /** Returns the lease of this lock if this thread is in a locked method that holds it, and otherwise null. */
+  static Lease find(Client client, String name) {
+    for (Call call = INNERMOST.get(); call != null; call = call.outer()) {
+      if (call.client() == client && call.lease().getName().equals(name)) {
+        return call.lease();
+      }
+    }
+    return null;
+  }
+
+  static void enter(Client client, Lease lease) {
+    INNERMOST.set(new Call(client, lease, INNERMOST.get()));
   }
 
   static void leave() {

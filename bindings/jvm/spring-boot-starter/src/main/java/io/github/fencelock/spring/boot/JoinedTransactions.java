@@ -1,10 +1,11 @@
 package io.github.fencelock.spring.boot;
 
+import io.github.fencelock.SpringTransaction;
 import java.lang.reflect.Method;
+import java.util.ArrayList;
 import java.util.Arrays;
-import java.util.HashSet;
+import java.util.List;
 import java.util.Optional;
-import java.util.Set;
 import java.util.stream.Stream;
 import org.aopalliance.intercept.MethodInvocation;
 import org.springframework.aop.Advisor;
@@ -13,6 +14,7 @@ import org.springframework.aop.ProxyMethodInvocation;
 import org.springframework.aop.framework.Advised;
 import org.springframework.aop.support.AopUtils;
 import org.springframework.aop.support.Pointcuts;
+import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionManager;
 import org.springframework.transaction.interceptor.TransactionAttribute;
@@ -20,7 +22,7 @@ import org.springframework.transaction.interceptor.TransactionInterceptor;
 import org.springframework.util.ReflectionUtils;
 
 /**
- * Finds the open transactions in which a {@link Locked} method has run. It asks the interceptor that applies the
+ * Finds the transactions in which a {@link Locked} method can write. It asks the interceptor that applies the
  * method's propagation, so every annotation and qualifier means the same as to Spring.
  */
 final class JoinedTransactions {
@@ -32,36 +34,45 @@ final class JoinedTransactions {
 
   private JoinedTransactions() {}
 
-  /** Hands the lock of a call that has just ended to each transaction that it has joined. */
-  static void keep(HeldLocks.Hold hold, LockedMethod method, MethodInvocation call, Advisor lockAdvisor) {
-    Set<OpenTransaction> joined = new HashSet<>();
+  /** Returns the transactions that keep the lock of a call. */
+  static List<SpringTransaction> open(MethodInvocation call, Advisor lockAdvisor) {
+    return all(call, lockAdvisor).stream().filter(joined -> !joined.isOver()).toList();
+  }
+
+  /** Refuses a joining call from a hook. Its write commits when Spring restores autocommit, after its last hook. */
+  static void checkNoneIsOver(LockedMethod method, MethodInvocation call, Advisor lockAdvisor) {
+    if (SpringTransaction.all().stream().anyMatch(SpringTransaction::isOver)
+        && all(call, lockAdvisor).stream().anyMatch(SpringTransaction::isOver)) {
+      throw new IllegalTransactionStateException(method + " was called in a hook or listener of a finished "
+          + "transaction, where a write commits after the lock's release, or never; give it "
+          + "@Transactional(propagation = REQUIRES_NEW), or untilCommit = false if the lock protects no rows");
+    }
+  }
+
+  private static List<SpringTransaction> all(MethodInvocation call, Advisor lockAdvisor) {
     // Statements run in each open transaction unless its own manager suspends it, also without an annotation.
-    OpenTransaction.bound().forEach(joined::add);
+    List<SpringTransaction> joined = new ArrayList<>(SpringTransaction.bound());
+    if (joined.isEmpty()) {
+      return joined;
+    }
     Class<?> type = AopUtils.getTargetClass(call.getThis());
     advisorsInside(call, lockAdvisor).forEach(advisor -> {
       if (advisor.getAdvice() instanceof TransactionInterceptor interceptor && isAppliedTo(advisor, call, type)) {
         TransactionAttribute attribute =
             interceptor.getTransactionAttributeSource().getTransactionAttribute(call.getMethod(), type);
-        managerOf(interceptor, attribute, type).flatMap(OpenTransaction::of).ifPresent(open -> {
-          if (!leavesWorkIn(open, attribute)) {
-            joined.remove(open);
-          }
-        });
+        if (attribute != null && !isJoining(attribute)) {
+          managerOf(interceptor, attribute, type).map(SpringTransaction::joinedBy).ifPresent(joined::remove);
+        }
       }
     });
-    joined.forEach(open -> open.kept.add(hold));
-    if (joined.stream().anyMatch(OpenTransaction::isOver)) {
-      method.warnOfCallInHook();
-    }
+    return joined;
   }
 
-  private static boolean leavesWorkIn(OpenTransaction open, TransactionAttribute attribute) {
+  private static boolean isJoining(TransactionAttribute attribute) {
     return switch (attribute.getPropagationBehavior()) {
       case TransactionDefinition.PROPAGATION_REQUIRES_NEW,
           TransactionDefinition.PROPAGATION_NOT_SUPPORTED,
           TransactionDefinition.PROPAGATION_NEVER -> false;
-      // The method's own savepoint ends after all that began within it.
-      case TransactionDefinition.PROPAGATION_NESTED -> !open.kept.isLastNestedUndone();
       default -> true;
     };
   }
@@ -86,9 +97,6 @@ final class JoinedTransactions {
 
   private static Optional<TransactionManager> managerOf(
       TransactionInterceptor interceptor, TransactionAttribute attribute, Class<?> type) {
-    if (attribute == null) {
-      return Optional.empty();
-    }
     return DETERMINE_MANAGER.map(method -> {
       Object[] arguments = Arrays.copyOf(new Object[] {attribute, type}, method.getParameterCount());
       return (TransactionManager)

@@ -13,12 +13,15 @@ import java.lang.annotation.Target;
  * the method runs in its caller's transaction, the lock is held until that one ends, which {@code
  * REQUIRES_NEW} and {@code NOT_SUPPORTED} avoid. After a loss of the lease, these transactions
  * roll back, and so does each that begins in the method. A thread that holds the lock by this
- * annotation does not wait for it again. {@link CurrentLease} has the lease.
+ * annotation does not wait for it again, and the options of the outer call apply.
+ * {@link CurrentLease} has the lease.
  *
  * <p>A call throws the exceptions of {@link io.github.fencelock.Lock#acquire}, and a {@link
  * io.github.fencelock.LockLostException} at its end if the lease was lost. An interrupt ends the
  * wait with a {@link java.util.concurrent.CancellationException}. As with all of Spring's proxies,
- * a call from within the same bean takes no lock.
+ * a call from within the same bean takes no lock. A call that would join a finished transaction,
+ * from an {@code afterCommit} hook or a transactional listener, throws an {@code
+ * IllegalTransactionStateException}.
  *
  * <p>The application fails to start if you put {@code @Locked} on:
  *
@@ -39,13 +42,10 @@ import java.lang.annotation.Target;
  *   <li>If the caller has open transactions on several databases, the lock stays held until the
  *   last transaction ends. If Spring suspends a transaction during the method's call, fencelock
  *   doesn't wait for that transaction to end.
- *   <li>If you roll back to a savepoint from {@code createSavepoint()}, fencelock releases the
- *   locks that you acquired after the savepoint. This feature needs Spring Boot 3.4 or later. It
- *   works only while the thread has a transaction on just one database.
- *   <li>A transaction can begin without a transaction manager bean, for example in a Jakarta EE
- *   container. fencelock keeps such a transaction's locks until the {@code afterCommit} hooks have
- *   run. If those hooks call a locked method that lacks {@code REQUIRES_NEW}, fencelock logs no
- *   warning.
+ *   <li>A rollback to a savepoint releases no lock.
+ *   <li>A container's JTA transaction can begin without a transaction manager bean. fencelock then
+ *   keeps its locks until the {@code afterCommit} hooks have run. A call from a hook is refused only
+ *   if the transaction manager is a bean.
  *   <li>Suppose that you nest transactions from two different transaction managers, and take a lock
  *   in the inner transaction. If the outer transaction uses JTA or has no transaction manager bean,
  *   fencelock releases the lock before the outer transaction ends.
@@ -91,7 +91,7 @@ public @interface Locked {
   /**
    * The longest wait, such as {@code "5s"}, {@code "1m30s"} or {@code "${billing.wait}"}. Zero makes one attempt.
    *
-   * @return the timeout; by default there is none
+   * @return the timeout; by default there is none, and inside a transaction it is 20 s
    */
   String timeout() default "";
 
@@ -108,4 +108,12 @@ public @interface Locked {
    * @return the group; {@code default} by default
    */
   String group() default "";
+
+  /**
+   * Whether the lock stays held until the caller's transaction ends, as {@link
+   * io.github.fencelock.Lock#untilCommit} describes. Turn it off for a lock that protects no rows.
+   *
+   * @return whether transactions keep the lock; true by default
+   */
+  boolean untilCommit() default true;
 }

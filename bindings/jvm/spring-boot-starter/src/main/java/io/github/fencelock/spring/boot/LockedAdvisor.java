@@ -4,6 +4,7 @@ import io.github.fencelock.Client;
 import io.github.fencelock.Lease;
 import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import org.aopalliance.intercept.MethodInterceptor;
@@ -36,7 +37,6 @@ final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
   /** Looked up at the first call, as an advisor is made before the ordinary beans. */
   private volatile Client client;
   private final Map<Class<?>, Map<Method, LockedMethod>> methods = new ConcurrentHashMap<>();
-  private final HeldLocks held = new HeldLocks();
 
   LockedAdvisor(ConfigurableBeanFactory beans) {
     this.beans = beans;
@@ -73,20 +73,23 @@ final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
     Object target = call.getThis();
     LockedMethod method = find(call.getMethod(), target.getClass());
     String name = method.name(target, call.getArguments());
-    try (HeldLocks.Hold hold = held.enter(name, () -> method.acquire(client(), name, isInTransaction()))) {
-      try {
-        return proceed(call, method, hold.lease);
-      } finally {
-        // A method that throws may have written too, and its caller may still commit.
-        if (isInTransaction()) {
-          JoinedTransactions.keep(hold, method, call, this);
-        }
-      }
+    Lease outer = CurrentLease.find(client(), name);
+    if (outer != null) {
+      outer.check();
+      return proceed(call, method, outer);
+    }
+    if (HAS_TRANSACTIONS && method.untilCommit) {
+      JoinedTransactions.checkNoneIsOver(method, call, this);
+    }
+    Lease lease = method.acquire(client(), name);
+    // A method that throws may have written too, and its caller may still commit.
+    try (AutoCloseable release = () -> release(lease, call)) {
+      return proceed(call, method, lease);
     }
   }
 
-  private static boolean isInTransaction() {
-    return HAS_TRANSACTIONS && OpenTransaction.exists();
+  private void release(Lease lease, MethodInvocation call) {
+    lease.closeIn(HAS_TRANSACTIONS ? JoinedTransactions.open(call, this) : List.of());
   }
 
   /** Holds no mutex during the lookup: a thread that makes a bean has Spring's, and may call a locked method. */
@@ -97,8 +100,8 @@ final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
     return client;
   }
 
-  private static Object proceed(MethodInvocation call, LockedMethod method, Lease lease) throws Throwable {
-    CurrentLease.enter(lease);
+  private Object proceed(MethodInvocation call, LockedMethod method, Lease lease) throws Throwable {
+    CurrentLease.enter(client(), lease);
     try {
       Object result = call.proceed();
       method.awaitWork(result);

@@ -3,7 +3,6 @@ package io.github.fencelock.spring.boot;
 import io.github.fencelock.Client;
 import io.github.fencelock.Lease;
 import io.github.fencelock.Lock;
-import io.github.fencelock.LongWaitsKt;
 import java.lang.reflect.Method;
 import java.time.Duration;
 import java.util.Arrays;
@@ -11,7 +10,6 @@ import java.util.List;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
-import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.UnaryOperator;
 import java.util.regex.Pattern;
 import org.springframework.boot.convert.DurationStyle;
@@ -40,9 +38,8 @@ final class LockedMethod {
   /** A time such as {@code 1h30m}, whose units descend. */
   private static final Pattern COMBINED_UNITS =
       Pattern.compile("(?=.)(\\d+d)?(\\d+h)?(\\d+m)?(\\d+s)?(\\d+ms)?");
-  private static final String DEADLOCK_ADVICE = "it is inside a transaction, which keeps its locks and rows until it "
-      + "ends, so this may be a deadlock; call @Locked methods in the same order everywhere, and give them a timeout";
 
+  final boolean untilCommit;
   private final Method method;
   private final boolean returnsAsyncFuture;
   private final List<String> parameterNames;
@@ -50,7 +47,6 @@ final class LockedMethod {
   private final Duration timeout;
   private final Duration ttl;
   private final String group;
-  private final AtomicBoolean hasWarnedOfHook = new AtomicBoolean();
 
   /** {@code resolve} replaces the placeholders of properties. */
   LockedMethod(Method method, Class<?> beanType, Locked locked, UnaryOperator<String> resolve) {
@@ -66,6 +62,7 @@ final class LockedMethod {
     this.timeout = duration(resolve.apply(locked.timeout()));
     this.ttl = duration(resolve.apply(locked.ttl()));
     this.group = resolve.apply(locked.group());
+    this.untilCommit = locked.untilCommit();
   }
 
   private Expression parse(String template) {
@@ -146,14 +143,12 @@ final class LockedMethod {
     }
   }
 
-  Lease acquire(Client client, String name, boolean isInTransaction) {
+  Lease acquire(Client client, String name) {
     Lock lock = client.lock(name);
     lock = ttl == null ? lock : lock.ttl(ttl);
+    lock = untilCommit ? lock : lock.untilCommit(false);
     lock = group.isEmpty() ? lock : lock.group(group);
     try {
-      if (isInTransaction) {
-        return LongWaitsKt.acquireWithAdvice(lock, timeout, DEADLOCK_ADVICE);
-      }
       return timeout == null ? lock.acquire() : lock.acquire(timeout);
     } catch (InterruptedException interrupted) {
       // The method may not declare this exception.
@@ -174,15 +169,6 @@ final class LockedMethod {
       } catch (InterruptedException interrupted) {
         Thread.currentThread().interrupt();
       }
-    }
-  }
-
-  /** Warns once. A hook's write commits when Spring restores autocommit, and Spring calls nothing after that. */
-  void warnOfCallInHook() {
-    if (!hasWarnedOfHook.getAndSet(true)) {
-      System.getLogger("io.github.fencelock").log(System.Logger.Level.WARNING, this + " ran in a hook or listener of "
-          + "a finished transaction, where a write commits after the lock's release, or never; give it "
-          + "@Transactional(propagation = REQUIRES_NEW), or NOT_SUPPORTED if it doesn't write in that database");
     }
   }
 

@@ -1,5 +1,7 @@
 package io.github.fencelock.spring.boot;
 
+import io.github.fencelock.SpringTransaction;
+import io.github.fencelock.Transaction;
 import java.util.ArrayList;
 import java.util.List;
 import org.springframework.aop.framework.AopProxyUtils;
@@ -47,42 +49,59 @@ final class TransactionWatcher implements BeanPostProcessor, PriorityOrdered {
   private record Listener(TransactionManager manager) implements TransactionExecutionListener {
     @Override
     public void afterBegin(TransactionExecution execution, Throwable failure) {
-      if (failure != null) {
+      if (failure != null || !(execution instanceof TransactionStatus status)) {
         return;
       }
-      if (execution.isNewTransaction()) {
-        OpenTransaction.begin(manager, execution);
-      } else {
-        OpenTransaction.of(manager).ifPresent(open -> open.kept.markSavepoint(execution));
+      if (status.isNewTransaction()) {
+        SpringTransaction.begin(manager, status);
+      } else if (joined() != null) {
+        // Synchronizations hear of savepoints only since Spring 6.2, and not of those of an outer manager.
+        joined().markSavepoint(status);
       }
     }
 
     /** Rolls the transaction back after a loss. Its synchronizations have run by now, which may have taken long. */
     @Override
     public void beforeCommit(TransactionExecution execution) {
-      CurrentLease.checkNoneIsLost();
-      // A check at each savepoint would take quadratic time.
-      if (execution.isNewTransaction()) {
-        OpenTransaction.of(manager).ifPresent(open -> open.kept.check());
+      if (!(execution instanceof TransactionStatus status) || !status.isNewTransaction()) {
+        return;
       }
+      SpringTransaction ending = SpringTransaction.of(status);
+      // JPA would flush within the commit, where it may wait long for a row after the last check.
+      if ((CurrentLease.exists() || keptBy(ending) != null) && !status.isReadOnly() && !status.isRollbackOnly()) {
+        status.flush();
+      }
+      if (keptBy(ending) != null) {
+        keptBy(ending).check();
+      }
+      CurrentLease.checkNoneIsLost();
     }
 
     @Override
     public void afterCommit(TransactionExecution execution, Throwable failure) {
-      afterEnd(execution, false);
+      afterEnd(execution, failure == null);
     }
 
     @Override
     public void afterRollback(TransactionExecution execution, Throwable failure) {
-      // Spring also reports a refused commit of a savepoint here, whose work is still in the transaction.
-      afterEnd(execution, failure == null && execution instanceof TransactionStatus status && !status.hasSavepoint());
+      if (!execution.isNewTransaction() && joined() != null) {
+        joined().rollBackTo(execution);
+      }
+      afterEnd(execution, false);
     }
 
-    private void afterEnd(TransactionExecution execution, boolean isUndone) {
-      if (execution.isNewTransaction()) {
-        OpenTransaction.end(execution);
-      } else {
-        OpenTransaction.of(manager).ifPresent(open -> open.kept.endNested(execution, isUndone));
+    private SpringTransaction joined() {
+      return SpringTransaction.joinedBy(manager);
+    }
+
+    private static Transaction keptBy(SpringTransaction transaction) {
+      return transaction == null ? null : transaction.getKeptIfAny();
+    }
+
+    private static void afterEnd(TransactionExecution execution, boolean isCommitted) {
+      SpringTransaction ended = execution instanceof TransactionStatus status ? SpringTransaction.of(status) : null;
+      if (ended != null) {
+        ended.close(isCommitted);
       }
     }
   }

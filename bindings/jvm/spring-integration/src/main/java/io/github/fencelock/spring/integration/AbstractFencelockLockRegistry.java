@@ -124,12 +124,14 @@ public abstract class AbstractFencelockLockRegistry {
 
   ThreadLock threadLock(String name, Duration ttl) {
     Duration time = validTtl(ttl);
-    return hasScheduler ? renewedLock(name, time) : client.lock(name).renew(false).ttl(time).reentrant(holds);
+    return hasScheduler
+        ? renewedLock(name, time)
+        : client.lock(name).asDropIn().renew(false).ttl(time).reentrant(holds);
   }
 
   private ThreadLock renewedLock(String name, Duration ttl) {
     boolean isTooLong = ttl.compareTo(MAX_RENEWED_TTL) > 0;
-    return client.lock(name).ttl(isTooLong ? MAX_RENEWED_TTL : ttl).reentrant(holds);
+    return client.lock(name).asDropIn().ttl(isTooLong ? MAX_RENEWED_TTL : ttl).reentrant(holds);
   }
 
   private static Duration validTtl(Duration ttl) {

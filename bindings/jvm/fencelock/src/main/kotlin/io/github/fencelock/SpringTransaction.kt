@@ -1,0 +1,183 @@
+package io.github.fencelock
+
+import io.github.fencelock.clients.callIfPresent
+import org.springframework.core.Ordered
+import org.springframework.core.PriorityOrdered
+import org.springframework.transaction.TransactionStatus
+import org.springframework.transaction.support.ResourceTransactionManager
+import org.springframework.transaction.support.TransactionSynchronization
+import org.springframework.transaction.support.TransactionSynchronizationManager
+import java.util.concurrent.ConcurrentLinkedDeque
+
+/**
+ * A transaction of Spring on this thread. A call of fencelock finds the current one by itself. The Spring Boot starter
+ * also reports each transaction of a manager bean, as only a manager knows its resource and the moment of its commit.
+ *
+ * The class is loaded only if spring-tx is there. The starter can call it, as `internal` hides it only from Kotlin.
+ */
+internal class SpringTransaction private constructor(
+    /** This and [status] are null unless the starter has reported the transaction's begin. */
+    private val manager: Any?,
+    private val status: TransactionStatus?,
+) {
+    private val stack = stacks.get()
+
+    /** The holder of the transaction's connection or session; null if it is unknown, or there is none, as with JTA. */
+    private val resource = boundResource(manager)
+
+    /** In a container's JTA transaction, Spring calls `afterCommit` before the real commit. */
+    private val mayBeOfContainer = manager == null && !hasLocalTransaction()
+
+    /** Whether Spring's synchronizations are this transaction's. Another manager's transaction also replaces them. */
+    @Volatile
+    private var isCurrent = false
+
+    /** Whether the transaction has committed or rolled back. Its hooks can still write on its connection. */
+    @Volatile
+    var isOver = false
+        private set
+
+    @Volatile
+    var keptIfAny: Transaction? = null
+        private set
+
+    /** What the transaction keeps. It is made at its first use, so a transaction without locks costs no native call. */
+    val kept: Transaction get() = keptIfAny ?: Transaction().also { keptIfAny = it }
+
+    fun markSavepoint(savepoint: Any) {
+        keptIfAny?.markSavepoint(savepoint)
+    }
+
+    fun rollBackTo(savepoint: Any) {
+        keptIfAny?.rollBackTo(savepoint)
+    }
+
+    /** Ends the transaction at Spring's last report of it, which follows all hooks. */
+    fun close(isCommitted: Boolean) {
+        stack.remove(this)
+        finish(isCommitted)
+    }
+
+    private fun finish(isCommitted: Boolean) {
+        isOver = true
+        keptIfAny?.end(isCommitted)
+    }
+
+    private fun isJoinedBy(other: Any?): Boolean =
+        // Two managers of one DataSource share their transactions, so the resource decides.
+        if (resource == null) isCurrent && !isOver && other === manager else resource === boundResource(other)
+
+    /** Its priority frees the locks before any hook or listener of the program runs. */
+    private inner class FirstHook :
+        TransactionSynchronization,
+        PriorityOrdered {
+        override fun getOrder() = Ordered.HIGHEST_PRECEDENCE
+
+        override fun suspend() {
+            isCurrent = false
+        }
+
+        override fun resume() {
+            isCurrent = true
+        }
+
+        override fun savepoint(savepoint: Any) = markSavepoint(savepoint)
+
+        override fun savepointRollback(savepoint: Any) = rollBackTo(savepoint)
+
+        override fun beforeCompletion() {
+            // A container's transaction may complete long after Spring has left it.
+            if (mayBeOfContainer) stack.remove(this@SpringTransaction)
+        }
+
+        override fun afterCommit() {
+            if (!mayBeOfContainer) finish(isCommitted = true)
+        }
+
+        override fun afterCompletion(outcome: Int) {
+            isCurrent = false
+            val isCommitted = outcome == TransactionSynchronization.STATUS_COMMITTED
+            // After a failed commit, the manager may report nothing more.
+            val isLastReport = manager == null || outcome == TransactionSynchronization.STATUS_UNKNOWN
+            if (isLastReport) close(isCommitted) else finish(isCommitted)
+        }
+    }
+
+    /** Checks the leases if no manager reports the commit. The default order is the last one. */
+    private inner class LastHook : TransactionSynchronization {
+        override fun beforeCommit(readOnly: Boolean) {
+            keptIfAny?.check()
+        }
+    }
+
+    companion object {
+        /** Each thread's transactions, the innermost first. Spring itself shows only the innermost. */
+        private val stacks = ThreadLocal.withInitial { ConcurrentLinkedDeque<SpringTransaction>() }
+
+        /** Follows a transaction that a manager reports. Without a manager, follows Spring's current one. */
+        @JvmStatic
+        fun begin(manager: Any?, status: TransactionStatus?) {
+            val stack = stacks.get()
+            // A transaction's end goes unreported if one of the program's listeners throws.
+            stack.filter { it.status?.isCompleted == true }.forEach { it.close(isCommitted = false) }
+            val isCurrent = isSpringInTransaction() && stack.none { it.isCurrent }
+            if (!isCurrent && boundResource(manager) == null) return
+            val begun = SpringTransaction(manager, status)
+            stack.push(begun)
+            if (!isCurrent) return
+            begun.isCurrent = true
+            TransactionSynchronizationManager.registerSynchronization(begun.FirstHook())
+            if (manager == null) TransactionSynchronizationManager.registerSynchronization(begun.LastHook())
+        }
+
+        /** Returns this thread's transactions, the innermost first, also those that are suspended or over. */
+        @JvmStatic
+        fun all(): List<SpringTransaction> {
+            if (stacks.get().isEmpty() && !isSpringInTransaction()) return emptyList()
+            begin(null, null)
+            return stacks.get().toList()
+        }
+
+        /** Returns the transactions on whose connections this thread's statements run, also those that are over. */
+        @JvmStatic
+        fun bound(): List<SpringTransaction> =
+            all().filter { (it.isCurrent && !it.isOver) || it.isJoinedBy(it.manager) }
+
+        /** Returns the transaction that this manager would join, which may be around another manager's. */
+        @JvmStatic
+        fun joinedBy(manager: Any): SpringTransaction? = stacks.get().firstOrNull { it.isJoinedBy(manager) }
+
+        /** Returns the transaction that has begun with this status. */
+        @JvmStatic
+        fun of(status: TransactionStatus): SpringTransaction? = stacks.get().firstOrNull { it.status === status }
+
+        private fun isSpringInTransaction() = TransactionSynchronizationManager.isActualTransactionActive() &&
+            TransactionSynchronizationManager.isSynchronizationActive()
+
+        private fun boundResource(manager: Any?): Any? {
+            val factory = (manager as? ResourceTransactionManager)?.resourceFactory ?: return null
+            return TransactionSynchronizationManager.getResource(factory)
+        }
+
+        /** Asks the holders of connections and sessions what Spring's own managers ask them. Under JTA, all say no. */
+        private fun hasLocalTransaction() = TransactionSynchronizationManager.getResourceMap().values.any { holder ->
+            runCatching { holder.callIfPresent("isTransactionActive") }.getOrNull() == true
+        }
+    }
+}
+
+private val hasSpring = runCatching {
+    val name = "org.springframework.transaction.support.TransactionSynchronizationManager"
+    Class.forName(name, false, Lease::class.java.classLoader)
+}.isSuccess
+
+/**
+ * Returns the open transactions of this thread, the innermost first. A suspended one also lends its leases, as it can't
+ * end while the thread waits.
+ */
+internal fun transactionsAround(): List<SpringTransaction> =
+    if (hasSpring) SpringTransaction.all().filterNot { it.isOver } else emptyList()
+
+/** Returns the open transactions in which this thread can write. They keep what it releases. */
+internal fun joinedTransactions(): List<SpringTransaction> =
+    if (hasSpring) SpringTransaction.bound().filterNot { it.isOver } else emptyList()

@@ -1,0 +1,45 @@
+package io.github.fencelock
+
+import io.github.fencelock.generated.transactionTimeoutNote
+
+/** An acquire of these locks inside transactions, which lend it the leases that they keep. */
+internal class TransactionAcquire(around: List<SpringTransaction>, locks: List<Lock>, givenTimeout: Long) {
+    private val keepers = around.mapNotNull { it.keptIfAny }
+    private val numbers = keepers.map { it.number }
+
+    /** For each lock, the lent lease; null if the lock must be acquired. */
+    val lent = ArrayList<Lease?>(locks.size)
+
+    /** The timeout of the wait for the locks without a lent lease, in ms. */
+    var timeout: Long = givenTimeout
+        private set
+
+    init {
+        givingBackOnFailure {
+            for (lock in locks) {
+                val plan = lock.prepareAcquire(numbers)
+                lent += plan.lease?.let { handle -> keepers.firstNotNullOf { it.leases[handle] } }
+                if (plan.lease == null && timeout == FOREVER) timeout = plan.defaultTimeout ?: FOREVER
+            }
+        }
+    }
+
+    /** Runs a step of the acquire. If that fails, the lent leases go back to their transactions. */
+    inline fun <T> givingBackOnFailure(step: () -> T): T = try {
+        step()
+    } catch (failure: Throwable) {
+        lent.forEach { it?.giveBack() }
+        throw explain(failure)
+    }
+
+    /** Adds the kept locks and the remedies to the timeout of a wait, and returns any other failure unchanged. */
+    fun explain(failure: Throwable): Throwable {
+        if (failure !is AcquireTimeoutException || timeout == 0L || timeout == TRY) return failure
+        return AcquireTimeoutException(failure.message + transactionTimeoutNote(numbers)).also {
+            it.lock = failure.lock
+            it.isRetryable = failure.isRetryable
+            it.holder = failure.holder
+            it.stackTrace = failure.stackTrace
+        }
+    }
+}
