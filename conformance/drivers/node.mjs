@@ -8,7 +8,7 @@ import { PassThrough } from "node:stream";
 import { setTimeout as pause } from "node:timers/promises";
 import { connect, FencedFile, FencelockError, fenced, measurements, setLog } from "../../node/dist/index.mjs";
 
-const CAN = "block,cancel,discard,ends_at_loss,exact_cancel,release_twice";
+const CAN = "block,cancel,discard,exact_cancel,release_twice";
 const CANCELLED = Symbol("cancelled");
 
 const clients = new Map();

@@ -4,7 +4,7 @@ import { EventEmitter, once } from "node:events";
 import { test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 import { AcquireTimeoutError, connect, DistributedLock, type Lock, LockLostError, WouldDeadlockError } from "fencelock";
-import { aborted, block, client, eventually, LONG_TTL, LONG_WAIT, memory, run, serve, server } from "./server.mjs";
+import { aborted, block, client, eventually, LONG_TTL, LONG_WAIT, run, serve, server } from "./server.mjs";
 
 serve();
 const outside = AsyncLocalStorage.snapshot();
@@ -130,22 +130,6 @@ test("callers that no holder awaits are served in order, also inside the using()
     letGo.emit("now");
     await Promise.all([holder, ...waiters]);
     assert.deepEqual(served, [0, 1, 2, 3]);
-});
-
-test("a body that outlives its lost lease is not taken for a later body", async () => {
-    const [lock, events] = [memory.lock("outlived", { ttl: LONG_TTL }), new EventEmitter()];
-    const lost = lock.using(async () => {
-        await memory.forceRelease("outlived");
-        await once(events, "held again");
-        await lock.acquire({ timeout: 30 }).catch((error) => events.emit("failed", error));
-    });
-    await assert.rejects(lost, LockLostError);
-    await eventually(() => events.listenerCount("held again") === 1, "the first body");
-    const [error] = await lock.using(() => {
-        events.emit("held again");
-        return once(events, "failed");
-    });
-    assert.equal(error.name, "AcquireTimeoutError");
 });
 
 test("a body of another copy of the package is not taken for one of this copy", async () => {

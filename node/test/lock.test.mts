@@ -206,13 +206,13 @@ test("using returns the result of its body, and releases the lock", async () => 
     await lock.using((lease) => lease.release());
 });
 
-test("using rejects at once when the lease is lost, and aborts the body's signal", async () => {
+test("using aborts the body's signal when the lease is lost, and rejects with that loss", async () => {
     const received: unknown[] = [];
-    const never = client.lock("h", { ttl: 500, renew: false }).using(async (lease) => {
+    const stopped = client.lock("h", { ttl: 500, renew: false }).using(async (lease) => {
         onAbort(lease.signal, () => received.push(lease.signal.reason));
-        await new Promise(() => undefined);
+        await aborted(lease.signal);
     });
-    await assert.rejects(never, (error) => {
+    await assert.rejects(stopped, (error) => {
         assert.ok(error instanceof LockLostError);
         assert.equal(error.reason, "expired");
         assert.deepEqual(received, [error]);
@@ -238,32 +238,6 @@ test("using rejects when the lease was lost by the end of its body", async () =>
         assert.equal(error.cause, reason);
         return true;
     });
-});
-
-test("an error of a body after the loss of its lease is logged, unless the loss caused it", async () => {
-    const received: string[] = [];
-    setLog(({ message, fields }) => received.push(`${message} ${fields.lock}`));
-    const lock = client.lock("s", { ttl: 500, renew: false });
-    const failing = async ({ signal }: Lease) => {
-        await aborted(signal);
-        await new Promise((next) => setImmediate(next));
-        throw new TypeError("too late");
-    };
-    const stopped = async ({ signal }: Lease) => {
-        await aborted(signal);
-        await new Promise((next) => setImmediate(next));
-        signal.throwIfAborted();
-    };
-    try {
-        await assert.rejects(lock.using(stopped), LockLostError);
-        await assert.rejects(lock.using(failing), LockLostError);
-        await eventually(() => received.some((line) => line.includes("TypeError: too late")), "the warning");
-    } finally {
-        setLog(undefined);
-    }
-    const late = received.filter((line) => line.includes("threw after its lease was lost"));
-    assert.equal(late.length, 1, received.join("\n"));
-    assert.match(late[0] ?? "", / s$/);
 });
 
 test("await using releases the lease and closes the client", async () => {
@@ -421,4 +395,30 @@ test("a job that a call would not run is refused, and does not count as done", a
         { message: /the period is NaN/ },
     );
     assert.equal(await client.every("generated", 3_600_000, () => 0), true);
+});
+
+test("work that would run after the release is refused", async () => {
+    function* generator() {}
+    const calls: ((body: () => unknown) => Promise<unknown>)[] = [
+        (body) => client.lock("unfinished").using(body),
+        (body) => client.lockAll(["unfinished", "other"]).using(body),
+        (body) => client.once("unfinished", "monday", body),
+        (body) => client.every("unfinished", 3_600_000, body),
+    ];
+    for (const call of calls) {
+        for (const body of [generator, () => generator()]) {
+            await assert.rejects(call(body), { name: "InvalidArgumentError", message: /generator/ });
+        }
+        const cause = new Error("of the work");
+        let wasHeld = false;
+        const work = async (lease: unknown) => {
+            await server.command("PING");
+            wasHeld = (lease as { isHeld(): boolean }).isHeld();
+            throw cause;
+        };
+        const unawaited = (lease?: unknown) => [lease].map(work);
+        await assert.rejects(call(unawaited), { name: "InvalidArgumentError", message: /Promise\.all/, cause });
+        assert.ok(wasHeld);
+        assert.ok(await call(() => [Promise.resolve("finished")]));
+    }
 });

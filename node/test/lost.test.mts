@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
-import { LockLostError } from "fencelock";
+import { type Lease, LockLostError } from "fencelock";
 import {
     aborted,
     block,
@@ -90,7 +90,7 @@ test("using does not start its body with a lease that has already expired", asyn
     assert.equal(await work, true);
 });
 
-test("using rejects at a loss without waiting for an unresponsive server", async () => {
+test("using rejects after a loss without waiting for an unresponsive server", async () => {
     let lost = () => {};
     const aborts = new Promise<void>((resolve) => {
         lost = resolve;
@@ -98,7 +98,7 @@ test("using rejects at a loss without waiting for an unresponsive server", async
     const used = client.lock("h", { ttl: 1000 }).using(({ signal }) => {
         onAbort(signal, lost);
         server.process.kill("SIGSTOP");
-        return new Promise(() => undefined);
+        return aborts;
     });
     try {
         await aborts;
@@ -107,4 +107,31 @@ test("using rejects at a loss without waiting for an unresponsive server", async
     } finally {
         server.process.kill("SIGCONT");
     }
+});
+
+test("after a loss, using aborts its signal, and an outer lock stays held until the body ends", async () => {
+    const steps: string[] = [];
+    const work = async ({ signal }: Lease) => {
+        await client.forceRelease("inner");
+        await aborted(signal);
+        await turn();
+        steps.push(`the outer lock is taken: ${await server.command("EXISTS outer")}`);
+    };
+    const nested = client.lock("outer", { ttl: LONG_TTL }).using(() => client.lock("inner").using(work));
+    await assert.rejects(nested, { name: "LockLostError", lock: "inner" });
+    assert.deepEqual(steps, ["the outer lock is taken: :1"]);
+});
+
+test("using and jobs wait for their function after a loss, and report its error as the cause", async () => {
+    const cause = new Error("of the body");
+    const work = async ({ name, signal }: Lease) => {
+        await client.forceRelease(name);
+        await aborted(signal);
+        await turn();
+        throw cause;
+    };
+    const lost = { name: "LockLostError", cause };
+    await assert.rejects(client.lock("late").using(work), lost);
+    await assert.rejects(client.once("late-once", "monday", work), lost);
+    await assert.rejects(client.every("late-every", 3_600_000, work), lost);
 });

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { LockLostError, setLog, UnsupportedError } from "fencelock";
-import { aborted, client, LONG_TTL, run, serve, server } from "./server.mjs";
+import { aborted, client, eventually, LONG_TTL, run, serve, server } from "./server.mjs";
 
 serve();
 setLog(() => undefined);
@@ -52,21 +52,16 @@ for (const [kind, create] of Object.entries(LOCKS)) {
         assertLost(held);
     });
 
-    test(`a routine that goes on after using() has rejected finds its ${kind} aborted`, async () => {
+    test(`a routine of using() that goes on after a loss finds its ${kind} aborted`, async () => {
         let signal: object = {};
-        let finish: () => void = () => undefined;
         const routine = async (held: object) => {
             signal = held;
-            const finished = new Promise<void>((resolve) => {
-                finish = resolve;
-            });
             await client.forceRelease(`using-${kind}`);
-            await finished;
+            await eventually(() => untyped(held).aborted, "the loss");
         };
         const lock: { using(body: typeof routine): Promise<void> } = create(`using-${kind}`);
         await assert.rejects(lock.using(routine), LockLostError);
         assertLost(signal);
-        finish();
     });
 
     test(`extend() of a ${kind} fails with advice, and leaves it held`, async () => {

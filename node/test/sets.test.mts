@@ -19,7 +19,6 @@ import {
     aborted,
     block,
     client,
-    eventually,
     LONG_TTL,
     LONG_WAIT,
     memory,
@@ -112,16 +111,15 @@ test("a set over two clients is held while one of them has a lease", async () =>
 });
 
 for (const lost of ["d", "e", "f"]) {
-    test(`after the loss of lock ${lost}, using rejects at once, and the others last until the body ends`, async () => {
-        let finish: (value?: unknown) => void = () => undefined;
-        const finished = new Promise((resolve) => {
-            finish = resolve;
+    test(`after the loss of lock ${lost}, using keeps the others until its body has ended`, async () => {
+        let heldAfterLoss: unknown;
+        const using = lockAll("d", "e", "f").using(async ({ signal }) => {
+            await client.forceRelease(lost);
+            await aborted(signal);
+            heldAfterLoss = await ask("EXISTS d e f");
         });
-        const using = lockAll("d", "e", "f").using(() => client.forceRelease(lost).then(() => finished));
         await assert.rejects(using, lossOf(lost));
-        assert.equal(await ask("EXISTS d e f"), 2);
-        finish();
-        await eventually(async () => (await ask("EXISTS d e f")) === 0, "the releases");
+        assert.deepEqual([heldAfterLoss, await ask("EXISTS d e f")], [2, 0]);
     });
 }
 
@@ -140,7 +138,6 @@ test("the error of several losses is the first one, and has no cause", async () 
     const locks = memory.lockAll([memory.lock("second", { maxHold: 1500 }), memory.lock("first", { maxHold: 1000 })]);
     const using = locks.using(() => {
         block(1600);
-        return new Promise(() => undefined);
     });
     await assert.rejects(using, (error: Error) => lossOf("first")(error) && error.cause === undefined);
 });
@@ -233,7 +230,7 @@ test("a body that only waits for a loss keeps its set from being garbage-collect
         const locks = client.lockAll(["idle-a", "idle-b"].map((name) => client.lock(name, { ttl: ${LONG_TTL} })));
         const alive = setInterval(() => undefined, 1000);
         const lose = () => (gc(), client.forceRelease("idle-b"));
-        locks.using(() => new Promise(() => setImmediate(lose))).catch(({ lock }) => {
+        locks.using(({ signal }) => new Promise((end) => (signal.addEventListener("abort", end), setImmediate(lose)))).catch(({ lock }) => {
             clearInterval(alive);
             console.log(lock);
         });`;

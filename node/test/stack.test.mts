@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { connect, DistributedLock } from "fencelock";
-import { client, closedPort, LONG_TTL, memory, serve } from "./server.mjs";
+import { aborted, client, closedPort, LONG_TTL, memory, serve } from "./server.mjs";
 
 serve();
 
@@ -43,7 +43,7 @@ test("the stack of a timeout shows the caller if a using() of this thread holds 
 
 test("the stack of an error of a lost or released lease shows the caller", async () => {
     const lock = client.lock("b", { ttl: 60, renew: false });
-    await assertStackShowsCaller(() => lock.using(() => new Promise(() => undefined)));
+    await assertStackShowsCaller(() => lock.using(({ signal }) => aborted(signal).then(() => signal.throwIfAborted())));
     const lease = await client.lock("c").acquire();
     await lease.release();
     await assertStackShowsCaller(() => lease.release());

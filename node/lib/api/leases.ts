@@ -154,7 +154,7 @@ export class LeaseSet {
     }
 
     /** Returns a new error for the first loss, whose stack shows the caller. */
-    findLoss(): LockLostError | undefined {
+    #findLoss(): LockLostError | undefined {
         const failure = this.#failure();
         return failure?.reason === undefined ? undefined : (toError(failure) as LockLostError);
     }
@@ -203,7 +203,7 @@ export class LeaseSet {
     }
 
     #reportLoss(): void {
-        this.#loss ??= this.findLoss();
+        this.#loss ??= this.#findLoss();
         if (this.#loss !== undefined) {
             this.#onLost?.(this.#loss);
             this.#controller?.abort(this.#loss);

@@ -9,6 +9,7 @@ import type { Lock as Native } from "../native.js";
 import { letCallersAwait } from "../scopes/async-stack.js";
 import { awaitUnlessNested, deadlockError, findNesting, type Wait } from "../scopes/deadlock.js";
 import { type Body, isHeldByAnyBody, runBody } from "../scopes/scope.js";
+import { generatorError, isGeneratorFunction } from "../scopes/unfinished-work.js";
 import type { Client } from "./client.js";
 import { isObserved, observe } from "./diagnostics.js";
 import { Lease } from "./lease.js";
@@ -284,9 +285,9 @@ export class Lock {
     /**
      * Acquires the lock, runs a function with the lease, and releases the lock.
      *
-     * If the lease is lost, the call rejects with a {@link LockLostError} at once. The function may still be running, and should
-     * check `lease.signal`. An earlier error of the function is the `cause`. A later error is logged as a warning.
-     * An error caused by the lease's abort signal is not logged.
+     * The call settles only when the function has ended. If the lease is lost, `lease.signal` aborts at once, so pass it to long
+     * work. The call then rejects with a {@link LockLostError}. An error of the function is its `cause`, unless the signal has
+     * caused that error.
      *
      * An acquire of the same lock inside your function is *nested*, whichever client it uses. If your function awaits the nested
      * acquire, that acquire throws `WouldDeadlockError`. Otherwise the nested acquire waits until `using` releases the lock. If
@@ -311,6 +312,8 @@ export class Lock {
      * @param body The function to run under the lock.
      * @returns The function's result.
      * @throws {LockLostError} The lease was lost.
+     * @throws {InvalidArgumentError} The function is a generator, or returns one, or returns an array of promises that it has not
+     *   awaited. Their work would run after the release.
      * @throws The errors of {@link acquire} and of the function.
      */
     using<T>(options: AcquireOptions, body: Body<T>): Promise<T>;
@@ -323,6 +326,9 @@ export class Lock {
                 `lock ${quoted(this.name)}: using() has no function to run; give it last: using({ timeout }, async (lease) => …)`,
                 { lock: this.name },
             );
+        }
+        if (isGeneratorFunction(body)) {
+            throw generatorError(this.name);
         }
         if (given.length !== 1) {
             checkAcquire(given[0], "using()");

@@ -3,6 +3,7 @@
 import { InvalidArgumentError } from "../base/error.js";
 import type { Holder } from "../base/holder.js";
 import { type Body, runBodyWithAll } from "../scopes/scope.js";
+import { generatorError, isGeneratorFunction, refuseUnfinishedWork } from "../scopes/unfinished-work.js";
 import type { Lease } from "./lease.js";
 import { LeaseSet, type Leases } from "./leases.js";
 import { Lock } from "./lock.js";
@@ -78,8 +79,8 @@ export class Locks {
     /**
      * Acquires all locks, runs a function with their leases, and releases them together.
      *
-     * At the first loss, the call rejects with a `LockLostError` at once, as {@link Lock.using} does. The function may still be
-     * running, and should check `leases.signal`. It keeps the other locks until it ends.
+     * At the first loss, `leases.signal` aborts. The function keeps the other locks until it ends, and the call then rejects with a
+     * `LockLostError`, as {@link Lock.using} does.
      *
      * @example
      * ```ts
@@ -106,6 +107,9 @@ export class Locks {
         const [options, body] = given.length === 1 ? [{}, given[0]] : given;
         if (typeof body !== "function") {
             throw new InvalidArgumentError("using() has no function to run; give it last: using(async ([a, b]) => …)");
+        }
+        if (isGeneratorFunction(body)) {
+            throw generatorError(this.#combinedLock.name);
         }
         const leases = await this.acquire(options);
         // A test may have replaced `acquire` by a function that returns a plain array.
@@ -189,7 +193,7 @@ export function checkJob(job: unknown, method: string, others: string): void {
     if (typeof job !== "function") {
         throw new InvalidArgumentError(`${method}() has no function to run; ${advice}`);
     }
-    if (Object.prototype.toString.call(job).endsWith("GeneratorFunction]")) {
+    if (isGeneratorFunction(job)) {
         throw new InvalidArgumentError(`${method}() can't run a generator; make it an async function, and ${advice}`);
     }
 }
@@ -207,18 +211,12 @@ export async function runOnce(lock: Lock, waiting: AcquireOptions, job: Body<unk
 /** Runs a periodic job if it is this caller's turn. Returns whether the job ran here. @internal */
 export async function runIfDue(lock: Lock, job: Body<unknown>, signal?: AbortSignal): Promise<boolean> {
     const lease = await lock.takeTurn(signal);
-    const checked: Body<void> = async (held) => {
-        if (/ (Async)?Generator]$/.test(Object.prototype.toString.call(await job(held)))) {
-            const text = "the job of every() has returned a generator, which nothing runs; loop over it in the job";
-            throw new InvalidArgumentError(text, { lock: lock.name });
-        }
-    };
-    return lease !== null && (await runJob(lock, lease, checked));
+    return lease !== null && (await runJob(lock, lease, job));
 }
 
 function runJob(lock: Lock, lease: Lease, job: Body<unknown>): Promise<boolean> {
     return lock.run(lease, async () => {
-        await job(lease);
+        await refuseUnfinishedWork(await job(lease), lock.name);
         await lease.markDone();
         return true;
     });

@@ -1,13 +1,11 @@
 /** Runs the body of a `using`, and knows which locks the running bodies hold. */
 
-import { inspect } from "node:util";
 import type { Lease } from "../api/lease.js";
 import type { LeaseSet } from "../api/leases.js";
 import type { Lock } from "../api/lock.js";
 import { LockLostError } from "../base/error.js";
-import { setImmediate } from "../base/globals.js";
-import { warn } from "../engine/log.js";
 import { awaitingFunctions } from "./async-stack.js";
+import { refuseUnfinishedWork } from "./unfinished-work.js";
 
 /** A function that runs while a lock is held. */
 export type Body<T> = (lease: Lease) => T | PromiseLike<T>;
@@ -61,85 +59,52 @@ function enterScope(lease: Lease): Scope {
     return scope;
 }
 
-function leaveScope(scope: Scope, lease: Lease, isLost = lease.loss !== undefined): void {
+function leaveScope(scope: Scope): void {
+    for (const key of scope.leasesByKey?.keys() ?? []) {
+        countBodies(key, -1);
+    }
+    countBodies((scope.lease as Lease).lock.key, -1);
     scope.lease = undefined;
-    countBodies(lease.lock.key, -1);
-    // After a loss the body may still run under the scope's name, and would pass for the scope's next body.
-    if (!isLost && idleScopes.length < MAX_IDLE_SCOPES) {
+    scope.set = undefined;
+    scope.leasesByKey = undefined;
+    if (idleScopes.length < MAX_IDLE_SCOPES) {
         idleScopes.push(scope);
     } else {
         scopesByName.delete(scope.name);
     }
 }
 
-/** Runs the body of a `using` until it is done or the lease is lost, and releases the lock. @internal */
-export async function runBody<T>(lease: Lease, body: Body<T>): Promise<T> {
-    const scope = enterScope(lease);
-    let work: Promise<T> | undefined;
+/** Runs the body of a `using` to its end, even after a loss, and releases the lock. @internal */
+export function runBody<T>(lease: Lease, body: Body<T>): Promise<T> {
+    return runInScope(enterScope(lease), lease, body);
+}
+
+/** Like `runBody` for a set. After a loss, the body keeps the intact leases until it ends. @internal */
+export function runBodyWithAll<T>(set: LeaseSet, body: () => T | PromiseLike<T>): Promise<T> {
+    return runInScope(enterScopeOfAll(set), set, body);
+}
+
+async function runInScope<T>(scope: Scope, held: Lease | LeaseSet, body: Body<T>): Promise<T> {
     let outcome: T;
     try {
-        // This is `Promise.race` with the loss, without its extra promises.
-        outcome = await new Promise<T>((resolve, reject) => {
-            // The loop may have been blocked since the grant. The body must not begin without the lock.
-            lease.check();
-            lease.onLost(reject);
-            work = scope.run(body, lease);
-            work.then(resolve, reject);
-        });
-    } catch (error) {
-        leaveScope(scope, lease);
-        const loss = await lease.end();
-        if (loss === undefined) {
-            throw error;
+        // The loop may have been blocked since the grant. The body must not begin without the lock.
+        held.check();
+        outcome = await scope.run(body, scope.lease as Lease);
+        const check = refuseUnfinishedWork(outcome, held.name);
+        if (check !== undefined) {
+            await check;
         }
-        throw errorAfterLoss(lease, loss, error, work);
-    }
-    leaveScope(scope, lease);
-    const loss = await lease.end();
-    if (loss !== undefined) {
-        throw loss;
-    }
-    return outcome;
-}
-
-/** Like `runBody` for a set. The body keeps the intact leases until it ends, even if a loss has rejected the call before. @internal */
-export async function runBodyWithAll<T>(set: LeaseSet, body: () => T | PromiseLike<T>): Promise<T> {
-    const scope = enterScopeOfAll(set);
-    let work: Promise<T> | undefined;
-    let outcome: T;
-    try {
-        outcome = await new Promise<T>((resolve, reject) => {
-            set.check();
-            set.onLost(reject);
-            work = scope.run(body, scope.lease as Lease);
-            work.then(resolve, reject);
-        });
     } catch (error) {
-        leaveScopeOfAll(scope, set);
-        const loss = await (work !== undefined && set.loss !== undefined ? endAfterWork(set, work) : set.end());
-        throw loss === undefined ? error : errorAfterLoss(set, loss, error, work);
+        leaveScope(scope);
+        const loss = await held.end();
+        throw loss === undefined ? error : errorAfterLoss(held, loss, error);
     }
-    leaveScopeOfAll(scope, set);
-    const loss = await set.end();
+    leaveScope(scope);
+    const loss = await held.end();
     if (loss !== undefined) {
         throw loss;
     }
     return outcome;
-}
-
-/**
- * Releases a set that has a loss when its body ends, and returns the loss without waiting for a body that goes on. A body that the
- * signal stops ends within this turn of the event loop. Its caller then finds the locks free, and can try them again.
- */
-async function endAfterWork(set: LeaseSet, work: Promise<unknown>): Promise<LockLostError | undefined> {
-    let release: Promise<unknown> | undefined;
-    const end = () => {
-        release = set.end();
-    };
-    work.then(end, end);
-    await new Promise((resolve) => setImmediate(resolve));
-    await release;
-    return set.findLoss();
 }
 
 function enterScopeOfAll(set: LeaseSet): Scope {
@@ -159,42 +124,16 @@ function enterScopeOfAll(set: LeaseSet): Scope {
     return scope;
 }
 
-function leaveScopeOfAll(scope: Scope, set: LeaseSet): void {
-    for (const key of scope.leasesByKey?.keys() ?? []) {
-        countBodies(key, -1);
-    }
-    scope.set = undefined;
-    scope.leasesByKey = undefined;
-    leaveScope(scope, scope.lease as Lease, set.loss !== undefined);
-}
-
-/** Returns what a `using` throws if it has ended with `error`, and its release has found `loss`. */
-function errorAfterLoss(
-    held: Lease | LeaseSet,
-    loss: LockLostError,
-    error: unknown,
-    work: Promise<unknown> | undefined,
-): unknown {
-    work?.catch((late) => late !== error && logLateError("members" in held ? held.members : [held], loss, late));
-    if (error === held.loss) {
+/** Returns what a `using` throws if its body has ended with `error`, and its release has found `loss`. */
+function errorAfterLoss(held: Lease | LeaseSet, loss: LockLostError, error: unknown): unknown {
+    // Work that the signal stops throws the signal's reason, or an AbortError that is caused by it.
+    const { name, cause } = Object(error) as Partial<Error>;
+    if (held.loss !== undefined && (name === "AbortError" ? cause : error) === held.loss) {
         // `loss` was created in the `using`, so its stack shows the caller. The stack of `held.loss` does not.
         return loss;
     }
-    return isLossOf(error, loss.lock ?? held.name) ? error : new LockLostError(loss.message, { ...loss, cause: error });
-}
-
-function isLossOf(error: unknown, name: string): boolean {
-    return error instanceof LockLostError && error.lock === name;
-}
-
-/** Logs an error that a body throws after one of its leases was lost. The caller of `using` has already been given the loss. */
-function logLateError(leases: readonly Lease[], loss: LockLostError, error: unknown): void {
-    // Work that a lease's signal stopped throws the loss, an error caused by it, or an AbortError. Those are expected.
-    const { cause, name } = (error ?? {}) as Partial<Error>;
-    if (name !== "AbortError" && !leases.some((lease) => isLossOf(error, lease.name) || isLossOf(cause, lease.name))) {
-        const text = `the body of a using() threw after its lease was lost: ${inspect(error)}`;
-        warn(text, { lock: loss.lock ?? (leases[0] as Lease).name });
-    }
+    const isSameLoss = error instanceof LockLostError && error.lock === (loss.lock ?? held.name);
+    return isSameLoss ? error : new LockLostError(loss.message, { ...loss, cause: error });
 }
 
 /** Whether any running body may hold one of these locks. This is much cheaper than `locksOfAwaitingBodies`. @internal */
