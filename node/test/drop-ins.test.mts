@@ -126,6 +126,8 @@ test("closing a Redis client while it waits to reconnect ends waits", async (t) 
         for (const isCutFirst of [false, true]) {
             const redis = new Redis(server.url, { retryStrategy: () => LONG_WAIT });
             t.after(() => redis.disconnect());
+            // The first lock checks the client's keys, which needs its connection.
+            await new Redlock([redis]).using(["checked"], LONG_TTL, async () => undefined);
             const id = await redis.client("ID");
             const cut = () => Promise.all([once(redis, "reconnecting"), server.command(`CLIENT KILL ID ${id}`)]);
             if (isCutFirst) {

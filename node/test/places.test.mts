@@ -1,12 +1,12 @@
-// Tests that a drop-in locks where its Redis client does, also if the client's settings don't say so, or change.
+// Tests that a drop-in locks where its Redis client does, or refuses: if the client's settings don't show its place, or change.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { type TestContext, test } from "node:test";
 import { promisify } from "node:util";
-import { connect, InvalidArgumentError, Lock as OwnLock, setLog } from "fencelock";
+import { connect, DistributedLock, InvalidArgumentError, setLog } from "fencelock";
 import { Mutex, Semaphore } from "fencelock/redis-semaphore";
-import Redlock, { Lock, Redlock as Sesame } from "fencelock/redlock";
+import Redlock, { Redlock as Sesame } from "fencelock/redlock";
 import Redlock4 from "fencelock/redlock4";
 import { type Command, Redis, type RedisOptions } from "ioredis";
 import { createClient } from "redis";
@@ -15,7 +15,10 @@ import { eventually, LONG_TTL, LONG_WAIT, PATIENT, run, serve, server, startServ
 serve();
 setLog(() => undefined);
 
+type NodeRedis = ReturnType<typeof createClient>;
+
 const ONCE = { retryCount: 0 };
+const REFUSED = { name: "InvalidArgumentError", message: /put the database in its URL/ };
 
 /** Acquires the key `mutex:NAME` by each drop-in, and returns the function that releases it. */
 const DROP_INS: Record<string, (redis: Redis, name: string) => Promise<() => Promise<unknown>>> = {
@@ -46,6 +49,12 @@ async function open(t: TestContext, options: RedisOptions = {}): Promise<Redis> 
     return redis;
 }
 
+async function openNodeRedis(t: TestContext): Promise<NodeRedis> {
+    const redis = await createClient({ url: server.url }).connect();
+    t.after(() => redis.destroy());
+    return redis as never;
+}
+
 async function isIn(database: number, key: string, where = server): Promise<boolean> {
     return (
         (await where.command(`EVAL "redis.call('SELECT', ${database}) return redis.call('EXISTS', '${key}')" 0`)) ===
@@ -67,93 +76,77 @@ function renameKeys(t: TestContext): void {
 for (const [kind, acquire] of Object.entries(DROP_INS)) {
     const name = kind.replaceAll(" ", "-");
 
-    test(`${kind} follows each database that node-redis selects`, async (t) => {
-        const redis = await createClient({ url: server.url }).connect();
-        t.after(() => redis.destroy());
-        for (const database of [3, 5, 0]) {
+    test(`${kind} follows the database that ioredis records`, async (t) => {
+        const redis = await open(t);
+        for (const database of [3, 0]) {
             await redis.select(database);
-            const release = await acquire(redis as never, name);
+            const release = await acquire(redis, name);
             assert.ok(await isIn(database, `mutex:${name}`));
             await release();
-            assert.deepEqual(await redis.keys("*mutex:*probe*"), []);
+            assert.deepEqual(await redis.keys(`mutex:${name}:probe*`), []);
         }
     });
 
-    test(`${kind} leaves a database of a raw SELECT when ioredis does`, async (t) => {
-        const reconnect = (redis: Redis) => Promise.all([once(redis, "ready"), redis.disconnect(true)]);
-        for (const leave of [(redis: Redis) => redis.select(0), reconnect]) {
-            const redis = await open(t);
-            await redis.call("SELECT", 4);
-            for (const database of [4, 0]) {
-                const release = await acquire(redis, name);
-                assert.ok(await isIn(database, `mutex:${name}`));
-                await release();
-                await leave(redis);
-            }
-        }
-    });
-
-    test(`${kind} follows a raw SELECT after its first lock`, async (t) => {
-        const ioredis = () => open(t);
-        const nodeRedis = async () => {
-            const redis = await createClient({ url: server.url }).connect();
-            t.after(() => redis.destroy());
-            return redis as never;
-        };
-        type NodeRedis = ReturnType<typeof createClient>;
-        const ways: [() => Promise<Redis>, (redis: Redis & NodeRedis) => Promise<unknown>][] = [
-            [ioredis, (redis: Redis) => redis.call("SELECT", 4)],
-            [ioredis, (redis: Redis) => redis.pipeline().call("SELECT", 4).exec()],
-            [nodeRedis, (redis: NodeRedis) => redis.sendCommand(["SELECT", "4"])],
-            [nodeRedis, (redis: NodeRedis) => redis.withTypeMapping({}).select(4)],
-            [nodeRedis, (redis: NodeRedis) => redis.multi().select(4).exec()],
-            [nodeRedis, (redis: NodeRedis) => redis.multi().select(4).execAsPipeline()],
+    test(`${kind} refuses any other selection, before or after its first lock`, async (t) => {
+        const ways: [
+            (t: TestContext) => Promise<unknown>,
+            (redis: Redis & NodeRedis, to: number) => Promise<unknown>,
+        ][] = [
+            [open, (redis: Redis, to) => redis.call("SELECT", to)],
+            [open, (redis: Redis, to) => redis.pipeline().call("SELECT", to).exec()],
+            [openNodeRedis, (redis: NodeRedis, to) => redis.select(to)],
+            [openNodeRedis, (redis: NodeRedis, to) => redis.sendCommand(["SELECT", `${to}`])],
+            [openNodeRedis, (redis: NodeRedis, to) => redis.withTypeMapping({}).select(to)],
+            [openNodeRedis, (redis: NodeRedis, to) => redis.multi().select(to).exec()],
+            [openNodeRedis, (redis: NodeRedis, to) => redis.multi().select(to).execAsPipeline()],
         ];
         for (const [connectRedis, select] of ways) {
-            const redis = await connectRedis();
-            // The first lock stays held, so a wait for it in its database would fail.
-            const releaseFirst = await acquire(redis, name);
-            await select(redis as never);
-            const releaseSecond = await acquire(redis, name);
-            assert.ok(await isIn(4, `mutex:${name}`));
-            await Promise.all([releaseFirst(), releaseSecond()]);
-        }
-    });
-
-    test(`${kind} follows the selected database of a client with its own method`, async (t) => {
-        for (const method of ["sendCommand", "evalsha"] as const) {
-            for (const databases of [
-                [0, 4],
-                [4, 0, 3],
-            ]) {
-                const redis = await open(t);
-                t.mock.method(redis, method);
-                for (const database of databases) {
-                    await redis.call("SELECT", database);
-                    const release = await acquire(redis, name);
-                    assert.ok(await isIn(database, `mutex:${name}`));
-                    await release();
-                }
+            const redis = (await connectRedis(t)) as Redis & NodeRedis;
+            for (let round = 0; round < 2; round++) {
+                await select(redis, 4);
+                await assert.rejects(acquire(redis, name), REFUSED);
+                assert.equal(await isIn(0, `mutex:${name}`), false);
+                await select(redis, 0);
+                await (await acquire(redis, name))();
             }
         }
     });
 
-    test(`${kind} does not follow a select() that the server has refused`, async (t) => {
-        const redis = await open(t);
-        await assert.rejects(redis.select(99));
-        const release = await acquire(redis, name);
-        assert.ok(await isIn(0, `mutex:${name}`));
-        await release();
+    test(`${kind} refuses a selection by a client with its own method`, async (t) => {
+        for (const method of ["sendCommand", "evalsha"] as const) {
+            const redis = await open(t);
+            t.mock.method(redis, method);
+            await (await acquire(redis, name))();
+            await redis.call("SELECT", 4);
+            await assert.rejects(acquire(redis, name), REFUSED);
+        }
     });
 
-    test(`${kind} follows a selected database although an ACL forbids the probe`, async (t) => {
-        const username = `exact-${name}`;
-        await server.command(`ACL SETUSER ${username} on >secret ~mutex:${name} ~{mutex:${name}* &* +@all`);
-        const redis = await open(t, { username, password: "secret" });
+    test(`${kind} does not lock after a select() that the server has refused`, async (t) => {
+        const redis = await open(t);
+        await assert.rejects(redis.select(99));
+        await assert.rejects(acquire(redis, name));
+        assert.equal(await isIn(0, `mutex:${name}`), false);
+    });
+
+    test(`${kind} locks although an ACL forbids the probe, unless the client has selected a database`, async (t) => {
+        for (const commands of ["+@all", "+@all -client|info"]) {
+            const username = `exact-${name}`;
+            await server.command(`ACL SETUSER ${username} on >secret ~mutex:${name} ~{mutex:${name}* &* ${commands}`);
+            const redis = await open(t, { username, password: "secret" });
+            await (await acquire(redis, name))();
+            await redis.call("SELECT", 3);
+            await assert.rejects(acquire(redis, name), REFUSED);
+        }
+    });
+
+    test(`${kind} waits for the answer of a busy client`, async (t) => {
+        const redis = await open(t);
         await redis.call("SELECT", 3);
-        const release = await acquire(redis, name);
-        assert.ok(await isIn(3, `mutex:${name}`));
-        await release();
+        // The client stays busy for longer than a check with a time limit of its own would wait.
+        const popped = redis.blpop("nothing", kind === "redlock" ? 2.5 : 0.4);
+        await assert.rejects(acquire(redis, name), REFUSED);
+        await popped;
     });
 
     test(`${kind} refuses a patched library that renames keys`, async (t) => {
@@ -168,19 +161,18 @@ for (const [kind, acquire] of Object.entries(DROP_INS)) {
         assert.equal(await isIn(1, `mutex:${name}`), false);
     });
 
-    test(`${kind} follows a new address once the client uses it, and releases a lock where it was taken`, async (t) => {
+    test(`${kind} follows a new address if the client uses it, and releases a lock where it was taken`, async (t) => {
         const other = await startServer();
         t.after(other.stop);
         const redis = await open(t);
         const releaseFirst = await acquire(redis, `${name}-first`);
         redis.options.port = other.port;
-        const releaseSecond = await acquire(redis, `${name}-second`);
-        assert.ok(await isIn(0, `mutex:${name}-second`));
+        await assert.rejects(acquire(redis, `${name}-second`), InvalidArgumentError);
         redis.disconnect(true);
         await once(redis, "ready");
         const releaseThird = await acquire(redis, `${name}-third`);
         assert.ok(await isIn(0, `mutex:${name}-third`, other));
-        await Promise.all([releaseFirst(), releaseSecond(), releaseThird()]);
+        await Promise.all([releaseFirst(), releaseThird()]);
         assert.equal(await server.command(`EXISTS mutex:${name}-first mutex:${name}-second`), ":0");
     });
 
@@ -194,10 +186,7 @@ for (const [kind, acquire] of Object.entries(DROP_INS)) {
         await (await acquire(redis, name))();
     });
 
-    test(`${kind} locks although the check is blocked, mocked or denied`, async (t) => {
-        const blocked = await open(t);
-        blocked.blpop("nothing", 0).catch(() => undefined);
-        await (await acquire(blocked, name))();
+    test(`${kind} locks although the check is mocked or denied`, async (t) => {
         for (const reply of [
             async () => 1,
             async () => "",
@@ -209,7 +198,7 @@ for (const [kind, acquire] of Object.entries(DROP_INS)) {
             for (let round = 0; round < 10; round++) {
                 await (await acquire(redis, name))();
             }
-            assert.ok(mocked.mock.callCount() < 10);
+            assert.equal(mocked.mock.callCount(), 1);
             mocked.mock.restore();
         }
     });
@@ -234,50 +223,60 @@ test("an ordinary client pays one command, also for simultaneous locks", async (
     }
 });
 
-test("the late answer of a busy client serves the next lock", async (t) => {
-    const messages: string[] = [];
-    setLog(({ message }) => messages.push(message));
-    t.after(() => setLog(() => undefined));
+test("a client that can't send the check gets no lock, unless it recovers", async (t) => {
     const redis = await open(t);
-    await redis.call("SELECT", 3);
-    const redlock = new Redlock([redis], ONCE);
-    for (const database of [0, 3]) {
-        const popped = redis.blpop("busy", 0);
-        const lock = await redlock.acquire(["late"], LONG_TTL);
-        assert.ok(await isIn(database, "late"));
-        await lock.release();
-        await (await open(t, { db: 3 })).lpush("busy", "job");
-        await popped;
-        await eventually(() => messages.some((message) => /too busy/.test(message)), "the warning");
-    }
+    const fail = () => Promise.reject(new Error("Command timed out"));
+    const { mock } = t.mock.method(Redis.prototype, "eval", fail as never);
+    const mutex = new Mutex(redis, "unsent", { lockTimeout: LONG_TTL });
+    await assert.rejects(mutex.acquire(), { name: "UnavailableError", message: /could not send the check/ });
+    assert.equal(await isIn(0, "mutex:unsent"), false);
+    mock.restore();
+    t.mock.method(Redis.prototype, "eval", fail as never, { times: 1 });
+    await mutex.acquire();
+    await mutex.release();
 });
 
-test("the check stays out of an open transaction", async (t) => {
+test("a client without an offline queue locks while it connects", async (t) => {
+    const redis = new Redis(server.url, { enableOfflineQueue: false });
+    t.after(() => redis.disconnect());
+    await lockOnce(redis, "connecting");
+});
+
+test("closing a busy client ends the wait for its check", async (t) => {
     const redis = await open(t);
-    const redlock = new Redlock([redis], ONCE);
+    redis.blpop("nothing", 0).catch(() => undefined);
+    const waiting = new Mutex(redis, "closed").acquire();
+    redis.disconnect();
+    await assert.rejects(waiting, { name: "ClosedError" });
+});
+
+test("a check that a broken connection has dropped blocks no later lock", async (t) => {
+    const redis = await open(t);
+    t.mock.method(Redis.prototype, "eval", () => new Promise(() => undefined), { times: 1 });
+    const dropped = assert.rejects(new Mutex(redis, "dropped").acquire(), { name: "ClosedError" });
+    await Promise.all([once(redis, "ready"), redis.disconnect(true)]);
+    await lockOnce(redis, "dropped");
+    redis.disconnect();
+    await dropped;
+});
+
+test("an open transaction prevents only a lock that needs a check", async (t) => {
+    const redis = await open(t);
+    await redis.multi({ pipeline: false });
+    await assert.rejects(lockOnce(redis, "transaction"), /open transaction/);
+    await redis.discard();
+    await lockOnce(redis, "transaction");
     await redis.multi({ pipeline: false });
     await redis.ping();
-    await (await redlock.acquire(["transaction"], LONG_TTL)).release();
+    await lockOnce(redis, "transaction");
     assert.deepEqual(await redis.exec(), [[null, "PONG"]]);
 });
 
-async function lockOnce(redis: unknown, name: string, database = 0): Promise<void> {
+async function lockOnce(redis: unknown, name: string): Promise<void> {
     const lock = await new Redlock([redis as Redis], ONCE).acquire([name], LONG_TTL);
-    assert.ok(await isIn(database, name));
+    assert.ok(await isIn(0, name));
     await lock.release();
 }
-
-test("a transaction that prevents the check of a raw SELECT gets a warning", async (t) => {
-    const messages: string[] = [];
-    setLog(({ message }) => messages.push(message));
-    t.after(() => setLog(() => undefined));
-    const redis = await open(t);
-    await lockOnce(redis, "prevented");
-    await redis.call("SELECT", 3);
-    await redis.multi({ pipeline: false });
-    await lockOnce(redis, "prevented");
-    await eventually(() => messages.some((message) => /open transaction/.test(message)), "the warning");
-});
 
 test("a spy on sendCommand stays in place", async (t) => {
     for (const hasLocked of [false, true]) {
@@ -305,13 +304,13 @@ test("a client that can't be watched is checked at each acquire", async (t) => {
     const derived: unknown = Object.create(base);
     await lockOnce(derived, "unwatched");
     await base.call("SELECT", 3);
-    await lockOnce(derived, "unwatched", 3);
+    await assert.rejects(lockOnce(derived, "unwatched"), REFUSED);
     const redis = await createClient({ url: server.url }).connect();
     t.after(() => redis.destroy());
     t.mock.method(redis, "sendCommand");
     await lockOnce(redis, "unwatched");
     await redis.sendCommand(["SELECT", "3"]);
-    await lockOnce(redis, "unwatched", 3);
+    await assert.rejects(lockOnce(redis, "unwatched"), REFUSED);
 });
 
 test("a wrapped client is checked again after a raw SELECT", async (t) => {
@@ -319,92 +318,37 @@ test("a wrapped client is checked again after a raw SELECT", async (t) => {
     const wrapper = { redis, eval: redis.eval.bind(redis), evalsha: redis.evalsha.bind(redis) };
     await lockOnce(wrapper, "wrapped");
     await redis.call("SELECT", 4);
-    await lockOnce(wrapper, "wrapped", 4);
+    await assert.rejects(lockOnce(wrapper, "wrapped"), REFUSED);
 });
 
-test("a selected database is followed although the client may not run EVAL", async (t) => {
+test("a selected database is refused although the client may not run EVAL", async (t) => {
     const redis = await createClient({ url: server.url }).connect();
     t.after(() => redis.destroy());
     t.mock.method(redis, "EVAL", () => Promise.reject(new Error("NOPERM")));
     await redis.select(3);
-    await lockOnce(redis, "no-eval", 3);
+    await assert.rejects(lockOnce(redis, "no-eval"), REFUSED);
 });
 
 test("the check does not call a program's stub of node-redis's eval", async (t) => {
     const redis = await createClient({ url: server.url }).connect();
     t.after(() => redis.destroy());
     const stub = t.mock.method(redis, "eval", () => Promise.resolve(42));
-    await redis.select(3);
-    await lockOnce(redis, "stubbed", 3);
+    await lockOnce(redis, "stubbed");
     assert.equal(stub.mock.callCount(), 0);
 });
 
-test("a first lock that is taken only in the database of the settings is free", async (t) => {
-    await server.command("SET mutex:elsewhere other");
-    for (const acquire of [
-        (redis: Redis) => new Redlock([redis], ONCE).acquire(["mutex:elsewhere"], LONG_TTL),
-        (redis: Redis) => new Mutex(redis, "elsewhere", { acquireAttemptsLimit: 1, refreshInterval: 0 }).acquire(),
-    ]) {
-        const redis = await open(t);
-        await redis.call("SELECT", 3);
-        await acquire(redis);
-        assert.equal(await redis.del("mutex:elsewhere"), 1);
-    }
-});
-
-test("a refused first lock follows the check of another call", async (t) => {
-    await server.command("SET refused other");
-    const redis = await open(t);
-    await redis.call("SELECT", 3);
-    const redlock = new Redlock([redis], ONCE);
-    // The second call's check ends while the first call waits in the database of the settings.
-    await Promise.all([
-        redlock.acquire(["refused"], LONG_TTL, { retryCount: 1, retryDelay: 500, retryJitter: 0 }),
-        redlock.acquire(["checked"], LONG_TTL),
-    ]);
-    assert.equal(await redis.del("refused", "checked"), 2);
-});
-
-test("a waiter follows the first selection of a client that has locked before", async (t) => {
-    const nodeRedis = await createClient({ url: server.url }).connect();
-    t.after(() => nodeRedis.destroy());
+test("a waiter gets no lock if its client has selected a database meanwhile", async (t) => {
     const holder = await open(t);
-    for (const redis of [await open(t), nodeRedis as never as Redis]) {
-        await lockOnce(redis, "settled");
+    for (const redis of [await open(t), (await openNodeRedis(t)) as never as Redis]) {
         await holder.set("settled", "old");
         const waiting = new Redlock([redis], { retryCount: -1 }).acquire(["settled"], LONG_TTL);
+        const refused = assert.rejects(waiting, /changed its server or database|put the database in its URL/);
         await eventually(() => isIn(0, "{settled}:fl:q"), "the wait");
         await redis.select(3);
         await holder.del("settled");
-        const lock = await waiting;
-        assert.deepEqual([await isIn(0, "settled"), await isIn(3, "settled")], [false, true]);
-        await lock.release();
+        await refused;
+        assert.deepEqual([await isIn(0, "settled"), await isIn(3, "settled")], [false, false]);
     }
-});
-
-test("a move keeps the timeout of its acquire", async (t) => {
-    const [redis, holder] = [await open(t), await open(t)];
-    await holder.set("moved", "old");
-    await redis.call("SELECT", 4);
-    const spy = t.mock.method(OwnLock.prototype, "acquire");
-    const waiting = new Redlock([redis], { retryCount: LONG_WAIT, retryDelay: 100 }).acquire(["moved"], LONG_TTL);
-    await eventually(() => isIn(0, "{moved}:fl:q"), "the wait");
-    await holder.del("moved");
-    await (await waiting).release();
-    const [first = 0, second = first] = spy.mock.calls.map((call) => call.arguments[0]?.timeout);
-    assert.ok(second < first);
-});
-
-test("a client that keeps moving gets no lock", async (t) => {
-    const redis = await open(t);
-    const { acquire } = OwnLock.prototype;
-    let database = 0;
-    t.mock.method(OwnLock.prototype, "acquire", async function (this: OwnLock, options: object) {
-        await redis.call("SELECT", ++database);
-        return await acquire.call(this, options);
-    });
-    await assert.rejects(new Redlock([redis], ONCE).acquire(["restless"], LONG_TTL), /keeps changing its database/);
-    assert.equal(await isIn(database - 1, "restless"), false);
 });
 
 test("the clients of former databases are closed", async (t) => {
@@ -432,37 +376,6 @@ test("the clients of former databases are closed", async (t) => {
     assert.equal(code, 0);
 });
 
-test("a difference that can't be proven gets a warning", async (t) => {
-    const messages: string[] = [];
-    setLog(({ message }) => messages.push(message));
-    t.after(() => setLog(() => undefined));
-    await server.command("ACL SETUSER unproven on >secret ~unproven ~{unproven* &* +@all -client|info");
-    const redis = await open(t, { username: "unproven", password: "secret" });
-    await redis.call("SELECT", 3);
-    await (await new Redlock([redis], ONCE).acquire(["unproven"], LONG_TTL)).release();
-    await eventually(() => messages.some((message) => /did not see a lock/.test(message)), "the warning");
-});
-
-test("the check waits only briefly for a blocked client", async () => {
-    const { code, output } = await run(
-        server.url,
-        `import timers from "node:timers";
-        const start = timers.setTimeout;
-        const delays = [];
-        timers.setTimeout = (call, delay, ...rest) => (delays.push(delay), start(call, delay, ...rest));
-        const { Redis } = await import("ioredis");
-        const { Redlock } = await import("fencelock/redlock");
-        const redis = new Redis(process.env.FENCELOCK_URL);
-        await redis.ping();
-        redis.blpop("nothing", 0).catch(() => undefined);
-        delays.length = 0;
-        await (await new Redlock([redis]).acquire(["blocked"], ${LONG_TTL})).release();
-        console.log(delays.includes(300), delays.includes(2000));
-        redis.disconnect();`,
-    );
-    assert.deepEqual([code, output.trim()], [0, "true false"]);
-});
-
 test("the check does not connect a lazy client", async () => {
     const { code, output } = await run(
         server.url,
@@ -475,33 +388,28 @@ test("the check does not connect a lazy client", async () => {
     assert.deepEqual([code, output.trim()], [0, "wait"]);
 });
 
-test("a lock of another process is found in a selected database", async (t) => {
-    const redis = await createClient({ url: server.url }).connect();
-    t.after(() => redis.destroy());
-    await redis.select(3);
-    await redis.set("passed", "value");
-    await new Lock(new Redlock([redis]), ["passed"], "value", [], Number.POSITIVE_INFINITY).release();
-    assert.equal(await redis.exists("passed"), 0);
-});
-
-test("connect keeps its keys, and warns of a client that has others", async (t) => {
-    const messages: string[] = [];
-    setLog(({ message }) => messages.push(message));
-    t.after(() => setLog(() => undefined));
-    const redis = await createClient({ url: server.url }).connect();
-    t.after(() => redis.destroy());
-    await (await connect(redis, PATIENT)).close();
-    await redis.select(4);
-    await using client = await connect(redis, PATIENT);
-    await client.lock("kept").using(async () => assert.ok(await isIn(0, "kept")));
-    await eventually(() => messages.length > 0, "the warning");
-    assert.equal(messages.filter((message) => /does not see the keys/.test(message)).length, 1);
+test("connect and DistributedLock refuse a client that has selected a database", async (t) => {
+    await server.command("ACL SETUSER no-info on >secret ~* &* +@all -client|info");
+    const nodeRedis = await openNodeRedis(t);
+    const [ioredis, limited] = [await open(t), await open(t, { username: "no-info", password: "secret" })];
+    await Promise.all([nodeRedis.select(4), ioredis.call("SELECT", 4), limited.call("SELECT", 4)]);
+    for (const redis of [nodeRedis, ioredis, limited]) {
+        await assert.rejects(connect(redis, PATIENT), REFUSED);
+        await assert.rejects(new DistributedLock("selected", { client: redis }).acquire(), REFUSED);
+    }
+    for (const options of [{ lazy: true }, { prefix: "shop:" }]) {
+        await assert.rejects(connect(nodeRedis, options), { message: /selected database 4.*6379\/4/ });
+    }
+    await nodeRedis.select(0);
+    await (await connect(nodeRedis, PATIENT)).close();
+    const lock = new DistributedLock("selected", { client: nodeRedis, ttl: LONG_TTL });
+    await lock.acquire();
+    await lock.release();
 });
 
 test("redlock 4 locks whatever the client's own evalsha does", async (t) => {
     const odd = [
         (redis: Redis) => promisify(redis.evalsha).bind(redis),
-        () => () => undefined,
         () => () => assert.fail("only the program's own scripts are known"),
     ];
     for (const make of odd) {
@@ -553,17 +461,4 @@ test("redlock's errors keep their message in JSON", async (t) => {
     for (const error of [...errors, ...emitted]) {
         assert.equal(JSON.parse(JSON.stringify(error)).message, error.message);
     }
-});
-
-test("a waiter leaves a database of a raw SELECT when ioredis does", async (t) => {
-    const [redis, holder] = [await open(t), await open(t, { db: 4 })];
-    await holder.set("waiter", "old");
-    await redis.call("SELECT", 4);
-    const waiting = new Redlock([redis], { retryCount: -1 }).acquire(["waiter"], LONG_TTL);
-    await eventually(() => isIn(4, "{waiter}:fl:q"), "the wait");
-    await Promise.all([once(redis, "ready"), redis.disconnect(true)]);
-    await holder.del("waiter");
-    const lock = await waiting;
-    assert.deepEqual([await isIn(0, "waiter"), await isIn(4, "waiter")], [true, false]);
-    await lock.release();
 });

@@ -280,7 +280,7 @@ if (LONG) {
         }));
 }
 
-test("a client that carries a prefix and ignores it keeps its keys, and gets a warning", async () => {
+test("a client that carries a prefix and ignores it is refused, unless an option gives the prefix", async () => {
     const clients = [
         "new Redis(url, lazy)",
         "new Valkey(url, lazy)",
@@ -289,28 +289,26 @@ test("a client that carries a prefix and ignores it keeps its keys, and gets a w
         'createClient({ url: url.replace("prefix", "keyPrefix") })',
         "createCluster({ rootNodes: [{ url }] })",
     ];
-    // A process warns only once.
     for (const client of clients) {
         const program = `
-            import { connect, DistributedLock, setLog } from "fencelock";
+            import { connect, DistributedLock } from "fencelock";
             import { Cluster, Redis } from "ioredis";
             import { Valkey } from "iovalkey";
             import { createClient, createCluster } from "redis";
             const [url, lazy] = [process.env.FENCELOCK_URL, { lazyConnect: true }];
             const client = ${client};
-            setLog(({ message }) => console.log(message));
             console.log([(await connect(client, { lazy: true, prefix: "chosen:" })).prefix]);
-            console.log([(await connect(client, { lazy: true })).prefix]);
-            new DistributedLock("a", { client });`;
+            await connect(client, { lazy: true }).catch(({ message }) => console.log(message));
+            try { new DistributedLock("a", { client }); } catch ({ message }) { console.log(message); }`;
         const { code, output, errors } = await run(`${server.url}?prefix=billing:`, program);
         assert.equal(code, 0, errors);
-        assert.match(output, /^\[ 'chosen:' \]\n.*don't exclude those of a URL.*\n\[ '' \]\n$/, client);
+        assert.match(output, /^\[ 'chosen:' \]\n(.*no effect there; write connect\(url\).*\n){2}$/, client);
     }
     await assertSeesLock(new Redis(`${server.url}?prefix=billing:`, { keyPrefix: "billing:" }));
     await assertSeesLock(new Redis(`${server.url}?keyPrefix=billing:`));
 });
 
-test("each other parameter of fencelock gets one warning, and so does the prefix in a drop-in", async (context) => {
+test("each other parameter of fencelock is refused, and a drop-in keeps its keys with a warning", async (context) => {
     const source = readFileSync(join(PACKAGE, "../core/src/base/url/parameters.rs"), "utf8");
     const own = /OWN_PARAMETERS[^;]*/.exec(source)?.[0].match(/(?<=")\w+(?=")/g) ?? [];
     const names = own.filter((name) => !/^(prefix|protocol)$|(username|password)$/.test(name));
@@ -318,14 +316,15 @@ test("each other parameter of fencelock gets one warning, and so does the prefix
     const reported: unknown[] = [];
     setLog(({ message }) => reported.push(...(/parameter (\w+)/.exec(message)?.slice(1) ?? [])));
     context.after(() => setLog(undefined));
-    for (const name of [...names, ...names]) {
-        await (await connect(createClient({ url: `${server.url}?${name}=2` }), { lazy: true })).close();
+    for (const name of names) {
+        const refusal = { name: "InvalidArgumentError", message: new RegExp(`parameter ${name},`) };
+        await assert.rejects(connect(createClient({ url: `${server.url}?${name}=2` }), { lazy: true }), refusal);
     }
     const redis = new Redis(`${server.url}?prefix=billing:`);
     context.after(() => redis.disconnect());
     await new Redlock([redis]).acquire(["kept-key"], LONG_TTL);
     assert.equal(await redis.exists("kept-key"), 1);
-    assert.deepEqual(reported, [...names, "prefix"]);
+    assert.deepEqual(reported, ["prefix"]);
 });
 
 test("ioredis keeps its keyPrefix beside another library's option prefix", async () => {

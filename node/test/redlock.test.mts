@@ -230,6 +230,19 @@ test("the list of resources may be empty, or contain values that are not strings
     await assert.rejects(redlock.acquire([undefined as never], LONG_TTL), /a resource is missing/);
 });
 
+test("a string in place of redlock 5's array is refused, and so is a collection as a name", async () => {
+    const redlock = new Redlock([redis], ONCE);
+    const refusal = { name: "InvalidArgumentError", message: /write acquire\(\["invoice"\], duration\)/ };
+    await assert.rejects(redlock.acquire("invoice" as never, LONG_TTL), refusal);
+    await assert.rejects(
+        redlock.using("invoice" as never, LONG_TTL, async () => assert.fail()),
+        refusal,
+    );
+    await assert.rejects(redlock.acquire(new Set(["a"]) as never, LONG_TTL), /no array/);
+    await assert.rejects(redlock.acquire([["a", "b"]] as never, LONG_TTL), /is a collection/);
+    await assert.rejects(new Redlock4([redis], ONCE).lock(new Set(["a"]) as never, LONG_TTL), /is a collection/);
+});
+
 test("a server that is down gives the library's errors", async () => {
     const gone = await startServer();
     const servers = [await connect(gone.url)];

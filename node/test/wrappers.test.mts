@@ -6,7 +6,7 @@ import { Mutex } from "fencelock/redis-semaphore";
 import Redlock from "fencelock/redlock";
 import Redlock4 from "fencelock/redlock4";
 import { Redis } from "ioredis";
-import { closedPort, LONG_TTL, serve, server } from "./server.mjs";
+import { closedPort, eventually, LONG_TTL, serve, server } from "./server.mjs";
 
 serve();
 
@@ -58,7 +58,7 @@ for (const [dropIn, methods] of [
 ] as const) {
     const acquire = DROP_INS[dropIn];
     for (const method of methods) {
-        test(`${dropIn} accepts a client that traces ${method}, and probes it once`, async (t) => {
+        test(`${dropIn} accepts a client that traces ${method}, and probes it at each acquire`, async (t) => {
             const trace = t.mock.fn((args: Arguments) => args);
             const redis = wrapped(t, method, trace, { db: 3, keyPrefix: "shop:" });
             const release = await acquire(redis, "traced");
@@ -67,8 +67,7 @@ for (const [dropIn, methods] of [
             await release();
             trace.mock.resetCalls();
             await (await acquire(redis, "traced"))();
-            // With its own `sendCommand`, a client can't be watched, so it reads each lock.
-            assert.equal(trace.mock.callCount(), method === "sendCommand" ? 1 : 0);
+            assert.ok(trace.mock.callCount() > 0);
         });
 
         test(`${dropIn} refuses a client whose ${method} changes the keys`, async (t) => {
@@ -81,6 +80,14 @@ for (const [dropIn, methods] of [
     }
 }
 
+test("a wrapper that begins to change the keys is refused from then on", async (t) => {
+    let change = (args: Arguments) => args;
+    const redis = wrapped(t, "evalsha", (args) => change(args));
+    await (await DROP_INS.redlock(redis, "tenants"))();
+    change = addPrefix;
+    await assert.rejects(DROP_INS.redlock(redis, "tenants"), /its own evalsha/);
+});
+
 test("a subclass that changes the keys is refused", async (t) => {
     class Tenant extends Redis {}
     function evalsha(this: Redis, ...args: Arguments): unknown {
@@ -90,14 +97,6 @@ test("a subclass that changes the keys is refused", async (t) => {
     const redis = new Tenant(server.url);
     t.after(() => redis.disconnect());
     await assert.rejects(DROP_INS.redlock(redis, "subclass"), /its own evalsha/);
-});
-
-test("a check that can't be sent is an outage, and the next acquire repeats it", async (t) => {
-    const redis = wrapped(t, "set", (args) => args, { lazyConnect: true, enableOfflineQueue: false });
-    const isReady = new Promise((resolve) => redis.once("ready", resolve));
-    await assert.rejects(DROP_INS.mutex(redis, "later"), { name: "UnavailableError", retryable: true });
-    await isReady;
-    await (await DROP_INS.mutex(redis, "later"))();
 });
 
 test("a signal ends the wait for a check", async (t) => {
@@ -179,8 +178,20 @@ test("a proxy for each request adds no listeners to its client, whose end still 
     await release();
 });
 
-test("an acquire through a wrapper that has passed its check stays ahead of a later release", async (t) => {
-    const redlock = new Redlock([wrapped(t, "evalsha", (args) => args)], { retryCount: 0 });
-    const lock = await redlock.acquire(["ahead"], LONG_TTL);
-    await Promise.all([assert.rejects(redlock.acquire(["ahead"], LONG_TTL)), lock.release()]);
+test("acquires through a wrapper keep their order, even if the first check is slower", async (t) => {
+    const redis = wrapped(t, "ping", (args) => args);
+    const run = redis.eval.bind(redis) as (...args: Arguments) => Promise<unknown>;
+    let calls = 0;
+    let hasSecondWritten = false;
+    const slowAtFirst = async (...args: Arguments) => {
+        if (++calls === 1) {
+            await eventually(() => hasSecondWritten, "the second probe");
+            await eventually(async () => (await redis.keys("ahead:probe*")).length === 0, "the second check's end");
+        }
+        const reply = await run(...args);
+        hasSecondWritten = true;
+        return reply;
+    };
+    const redlock = new Redlock([Object.assign(redis, { eval: slowAtFirst })], { retryCount: 0 });
+    await Promise.all([redlock.acquire(["ahead"], LONG_TTL), assert.rejects(redlock.acquire(["ahead"], LONG_TTL))]);
 });

@@ -8,11 +8,12 @@ import type { Module } from "../engine/binary.js";
 import type { CredentialsFunction } from "../engine/credentials.js";
 import { flushRequests } from "../engine/last-releases.js";
 import { LockHandles } from "../engine/lock-handles.js";
-import { warn } from "../engine/log.js";
 import { abortableOutcome, outcome, port } from "../engine/port.js";
 import type { HeldParts, InspectionParts, Client as Native } from "../native.js";
-import { isRedisClient, type RedisClient, readRedisClient, type UntypedFields } from "../redis/clients.js";
-import { inTime, type Probe, probeBeside, writeProbe } from "../redis/probes.js";
+import { isRedisClient, type RedisClient, readRedisClient } from "../redis/clients.js";
+import { refuseSelectedDatabase } from "../redis/databases.js";
+import { refuseParameters } from "../redis/parameters.js";
+import type { Probe } from "../redis/probes.js";
 import { toTarget } from "../redis/target.js";
 import type { Body } from "../scopes/scope.js";
 import type { Lease } from "./lease.js";
@@ -80,38 +81,41 @@ export interface Inspection {
  *   variable `FENCELOCK_URL`.
  *   A client of ioredis, iovalkey or node-redis is accepted in place of the URL. Its address, login, TLS
  *   settings, database and key prefix are read once, and its `credentialsProvider` is taken over. Its connection only serves
- *   one check, which warns if its keys are elsewhere.
+ *   one check of its database.
  * @param options The key prefix, timeouts (ms), TLS settings and a credentials function. They override those of a Redis client.
  * @returns A client for any number of locks. Close it at the end, or use `await using`.
- * @throws {InvalidArgumentError} The URL is missing, or the URL, the Redis client or an option can't be used.
+ * @throws {InvalidArgumentError} The URL is missing, or the URL, the Redis client or an option can't be used. That includes a
+ *   Redis client that has selected a database which its settings don't show, or whose URL has a parameter of fencelock.
  * @throws {UnavailableError} The server can't be reached, or its certificate is not accepted.
  * @throws {DeniedError} The server refuses the password, the user or the client certificate.
  */
 export async function connect(url?: string | RedisClient, options: ConnectOptions = {}): Promise<Client> {
-    const client = isRedisClient(url)
-        ? Client.lazy(...toTarget(readRedisClient(url), options))
-        : Client.lazy(resolveUrl(url), options);
+    if (isRedisClient(url)) {
+        return await connectLike(url, options);
+    }
+    const client = Client.lazy(resolveUrl(url), options);
     if (options.lazy !== true) {
         await client.open();
-        if (isRedisClient(url) && options.prefix === undefined) {
-            await warnOfOtherKeys(url, client);
-        }
     }
     return client;
 }
 
-/** Warns if a Redis client has other keys than its settings say. */
-async function warnOfOtherKeys(redis: RedisClient & UntypedFields, client: Client): Promise<void> {
-    const probe = probeBeside("connect");
-    const isInUse = redis.isOpen !== false && !["wait", "reconnecting"].includes(redis.status);
-    const isWritten = isInUse && (await inTime(writeProbe(redis, probe))) === true;
-    if (isWritten && !(await client.deleteProbe(probe).catch(() => true))) {
-        warn(
-            `the Redis client does not see the keys of ${client.server}, which its settings name, as after select(); ` +
-                "fencelock's locks stay there, and don't exclude locks that are taken through that client; to move them, stop " +
-                "all its programs, and connect by a URL",
-        );
+async function connectLike(redis: RedisClient, options: ConnectOptions): Promise<Client> {
+    const settings = readRedisClient(redis);
+    const target = toTarget(settings, options);
+    refuseParameters(settings.ignored, options);
+    const client = Client.lazy(...target);
+    const isLazy = options.lazy === true;
+    if (!isLazy) {
+        await client.open();
     }
+    try {
+        await refuseSelectedDatabase(redis, isLazy || options.prefix !== undefined ? undefined : client);
+    } catch (error) {
+        await client.close();
+        throw error;
+    }
+    return client;
 }
 
 /** Returns the given URL, or that of the environment. @internal */
@@ -472,8 +476,8 @@ export class Client implements AsyncDisposable {
     }
 
     /** Deletes the key of a probe, and returns whether this client has found it. @internal */
-    async deleteProbe({ key, token }: Probe, outage = 0): Promise<boolean> {
-        return (await this.tokenAction(key, token, TokenAction.RELEASE, 0, outage)) !== false;
+    async deleteProbe({ key, token }: Probe): Promise<boolean> {
+        return (await this.tokenAction(key, token, TokenAction.RELEASE, 0, 0)) !== false;
     }
 
     /** Whether another client has the same server, database and prefix, whatever its login is. @internal */

@@ -18,6 +18,8 @@ import { setImmediate, setTimeout } from "../base/globals.js";
 import { quoted } from "../base/text.js";
 import { warn } from "../engine/log.js";
 import { isRedisClient, type RedisClient } from "../redis/clients.js";
+import { refuseSelectedDatabase } from "../redis/databases.js";
+import { refuseParameters } from "../redis/parameters.js";
 import { historyLifetime, lastStep, recordAcquire, recordRelease, type Step, visibleLeases } from "../scopes/steps.js";
 import { Client, URL_VARIABLE } from "./client.js";
 import type { Lease } from "./lease.js";
@@ -31,6 +33,8 @@ const DEFAULT_TIMEOUT = 8000;
 const DEFAULT_TTL = 4000;
 
 let hasWarnedOfDefaultUrl = false;
+
+const databaseChecks = new WeakMap<RedisClient, Promise<void> | "passed">();
 
 /**
  * Warns of a lease that is still held after every function that could release it has ended. The lease is held weakly: if its
@@ -124,6 +128,8 @@ export class DistributedLock {
     /** The underlying lock, which the first acquire creates. */
     #lock: Lock | undefined;
     readonly #createLock: () => Lock;
+    /** The Redis client whose settings name the server, if the program has given one. */
+    readonly #redis: RedisClient | undefined;
     readonly #timeout: number;
     /** How many calls of `acquire` are pending. */
     #pendingCount = 0;
@@ -158,7 +164,9 @@ export class DistributedLock {
         }
         this.name = name;
         this.#timeout = timeout;
-        const given = client ? clientOf(client) : url === undefined ? undefined : clientFor(url);
+        const own = isRedisClient(client) ? clientOf(client, refuseParameters) : client;
+        const given = own ?? (url === undefined ? undefined : clientFor(url));
+        this.#redis = isRedisClient(client) ? client : undefined;
         // Settings are often loaded after the modules, so the first acquire reads the environment.
         this.#createLock = () => (given ?? clientFor(urlFromEnvironment())).lock(name, { ttl, label });
         // Creating a lock validates the name and the options now, rather than at the first acquire.
@@ -212,6 +220,10 @@ export class DistributedLock {
         this.#pendingCount += 1;
         try {
             this.#lock ??= this.#createLock();
+            const check = this.#redis && checkDatabase(this.#redis, this.#lock.client);
+            if (check !== undefined) {
+                await check;
+            }
             const lease = await this.#lock.acquire({ timeout: this.#timeout });
             if (step.isUnwanted) {
                 lease.release().catch(() => undefined);
@@ -399,6 +411,20 @@ function expireUnlessReleased(lease: Lease): void {
     };
     // In edge workers, a timer is a number, which has no `unref`.
     setTimeout(end, lease.remaining()).unref?.();
+}
+
+/** Checks the database of a Redis client as `connect` does. Returns no promise once that client has passed. */
+function checkDatabase(redis: RedisClient, client: Client): Promise<void> | undefined {
+    let check = databaseChecks.get(redis);
+    if (check === undefined) {
+        check = refuseSelectedDatabase(redis, client);
+        databaseChecks.set(redis, check);
+        check.then(
+            () => databaseChecks.set(redis, "passed"),
+            () => databaseChecks.delete(redis),
+        );
+    }
+    return check === "passed" ? undefined : check;
 }
 
 function urlFromEnvironment(): string {

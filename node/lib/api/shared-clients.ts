@@ -1,10 +1,18 @@
 /** Shared clients for locks that are given a URL or a Redis client: one per server and login, which connects at the first acquire. */
 
 import type { CredentialsFunction } from "../engine/credentials.js";
-import { isRedisClient, type RedisClient, readRedisClient, summarizeSettings } from "../redis/clients.js";
+import { type RedisClient, readRedisClient, summarizeSettings } from "../redis/clients.js";
 import { toTarget } from "../redis/target.js";
 import { Client } from "./client.js";
 import { type ConnectOptions, checkText } from "./options.js";
+
+/** The result of reading a Redis client's settings. */
+interface Reading {
+    readonly summary: unknown[];
+    readonly database: number | undefined;
+    readonly ignored: string[];
+    readonly client: Client;
+}
 
 /** How many clients outlast their Redis clients, for programs that make a Redis client for each request. */
 const MAX_RECENT_CLIENTS = 4;
@@ -21,7 +29,7 @@ const collected = new FinalizationRegistry((key: string) => {
 /** The clients that have a credentials function. A key can't tell functions apart, so each has its own map. */
 const clientsByCredentials = new WeakMap<CredentialsFunction, Map<string, WeakRef<Client>>>();
 /** Programs create a lock for each request, so a Redis client's settings are only read again when their summary changes. */
-const clientsByRedisClient = new WeakMap<RedisClient, { summary: unknown[]; database: unknown; client: Client }>();
+const clientsByRedisClient = new WeakMap<RedisClient, Reading>();
 
 /** Returns the shared client for this URL and these options. @internal */
 export function clientFor(url: string, options?: ConnectOptions, isPermanent = true): Client {
@@ -54,22 +62,23 @@ function clientsWith(credentials: CredentialsFunction | undefined): Map<string, 
 }
 
 /**
- * Returns a fencelock client unchanged, or the shared client for the server of a Redis client.
+ * Returns the shared client for the server of a Redis client.
  *
+ * @param onIgnored Gets the names of fencelock's URL parameters that the Redis client carries, but does not apply.
  * @param database A database that replaces that of the Redis client.
  * @internal
  */
-export function clientOf(given: Client | RedisClient, database?: number): Client {
-    if (!isRedisClient(given)) {
-        return given;
-    }
+export function clientOf(given: RedisClient, onIgnored: (names: string[]) => void, database?: number): Client {
     const summary = summarizeSettings(given);
     const last = clientsByRedisClient.get(given);
     if (last !== undefined && last.database === database && areEqual(last.summary, summary)) {
+        onIgnored(last.ignored);
         return last.client;
     }
-    const client = clientInDatabase(given, database);
-    clientsByRedisClient.set(given, { summary, database, client });
+    const settings = readRedisClient(given);
+    onIgnored(settings.ignored);
+    const client = clientFor(...toTarget({ ...settings, db: database ?? settings.db }, {}), false);
+    clientsByRedisClient.set(given, { summary, database, ignored: settings.ignored, client });
     return client;
 }
 
@@ -80,10 +89,4 @@ function areEqual(some: unknown[], others: unknown[]): boolean {
         }
     }
     return true;
-}
-
-/** Returns the shared client for the server of a Redis client, and for this database or the client's own. @internal */
-export function clientInDatabase(given: RedisClient, database: number | undefined): Client {
-    const settings = readRedisClient(given);
-    return clientFor(...toTarget({ ...settings, db: database ?? settings.db }, {}), false);
 }

@@ -1,10 +1,11 @@
 /** Finds the fencelock client for what a program passes to a drop-in: a real client, or a test double. */
 
 import { type Client, URL_VARIABLE } from "../api/client.js";
-import { clientFor } from "../api/shared-clients.js";
+import { clientFor, clientOf } from "../api/shared-clients.js";
 import { asForeignError, InvalidArgumentError, isOfFullServer } from "../base/error.js";
 import { isKnownRedisClient, isRedisClient, type RedisClient } from "../redis/clients.js";
-import { placeOf } from "./places.js";
+import { warnOfParameters } from "../redis/parameters.js";
+import { sessionOf } from "../redis/sessions.js";
 
 /** A client of ioredis, iovalkey or node-redis, or one of fencelock. */
 export type AnyClient = RedisClient | Client;
@@ -35,7 +36,7 @@ const MAX_WRAPPER_DEPTH = 2;
 const CLIENT_GETTERS = ["client", "redis", "redisClient"];
 
 /**
- * Returns the real client that a wrapper shows, and any other value as it is. `checkWrappers` has to confirm that the wrapper
+ * Returns the real client that a wrapper shows, and any other value as it is. `checkPlace` has to confirm that the wrapper
  * forwards to that client.
  *
  * Of several clients, only the first counts. If the check chose one, each process might choose another shard of a sharding wrapper.
@@ -80,6 +81,8 @@ export function onlyClient(clients: readonly unknown[]): AnyClient {
     }
     if (isKnownRedisClient(client)) {
         lockingClient(client);
+        // The watch for a `SELECT` begins now.
+        sessionOf(client);
     }
     return client as AnyClient;
 }
@@ -107,7 +110,7 @@ function isTestDouble(given: unknown): boolean {
 export function lockingClient(given: AnyClient, database?: number): Client {
     const client = unwrapClient(given);
     if (isRedisClient(client)) {
-        return placeOf(client, database).client;
+        return clientOf(client, warnOfParameters, database);
     }
     if (isOwnClient(client)) {
         return client;
@@ -122,35 +125,19 @@ export function lockingClient(given: AnyClient, database?: number): Client {
     throw new InvalidArgumentError(`the client is not one of ioredis, node-redis or fencelock; ${advice}`);
 }
 
-/** What a drop-in knows about a held lock. @internal */
-export interface HeldLock {
-    /** The client that has acquired the lock; `undefined` for a lock of another process. */
-    readonly taker: Client | undefined;
-    readonly name: string | undefined;
-    /** A database that replaces that of a Redis client. */
-    readonly database?: number | undefined;
-}
-
 /**
- * Makes a call about a held lock in the place where it was taken, with the current login if the Redis client is still there. The
- * call begins at once unless that place has to be looked for, as a release at the exit can't wait.
+ * Returns the client for a call about a held lock: in the place where it was taken, and with the current login if the Redis client
+ * is still there.
  *
+ * @param taker The client that has acquired the lock; `undefined` for a lock of another process.
  * @internal
  */
-export function callWhereHeld<T>(
-    given: AnyClient,
-    { taker, name, database }: HeldLock,
-    call: (client: Client) => Promise<T>,
-): Promise<T> {
-    const client = unwrapClient(given);
-    if (!isKnownRedisClient(client)) {
-        return call(taker ?? lockingClient(given));
+export function holdingClient(given: AnyClient, taker: Client | undefined, database?: number): Client {
+    if (taker !== undefined && !isKnownRedisClient(unwrapClient(given))) {
+        return taker;
     }
-    const place = placeOf(client, database);
-    if (taker === undefined && name !== undefined && place.mayHideDatabase) {
-        return place.locate(name).then(() => call(place.client));
-    }
-    return call(taker === undefined || taker.hasKeysOf(place.client) ? place.client : taker);
+    const current = lockingClient(given, database);
+    return taker === undefined || taker.hasKeysOf(current) ? current : taker;
 }
 
 /** Returns the class by which ioredis, iovalkey and node-redis 3 report a server's error. They all depend on its package. */

@@ -21,7 +21,7 @@ import {
     LockLostError,
 } from "../base/error.js";
 import { clearInterval, performance, setInterval } from "../base/globals.js";
-import { type AnyClient, asClientError, callWhereHeld, lockingClient, onlyClient, outageOf } from "./clients.js";
+import { type AnyClient, asClientError, holdingClient, lockingClient, onlyClient, outageOf } from "./clients.js";
 import { untilClosed } from "./closing.js";
 import {
     actByTokens,
@@ -39,7 +39,8 @@ import {
     UNLIMITED_WAIT_MS,
     type Untyped,
 } from "./common.js";
-import { acquireInPlace, checkWrappers, REDIS_SEMAPHORE } from "./wrappers.js";
+import { acquireInPlace, checkPlace } from "./places.js";
+import { REDIS_SEMAPHORE } from "./wrappers.js";
 
 /** A client of ioredis, iovalkey or node-redis, or one of fencelock. redis-semaphore's own type names only some methods. */
 export type RedisClient =
@@ -299,13 +300,15 @@ export class Mutex implements AsyncDisposable {
     }
 
     async #tryAcquire(client: Client, abortSignal?: AbortSignal): Promise<boolean> {
-        const check = checkWrappers(this._client, REDIS_SEMAPHORE, this._key, abortSignal);
-        if (check !== undefined) {
-            await check;
-        }
+        const wanted = { given: this._client, client, caller: REDIS_SEMAPHORE, name: this._key, signal: abortSignal };
         if (this.#externalTokens !== undefined) {
+            const tokens = this.#externalTokens;
+            const check = checkPlace(wanted);
+            if (check !== undefined) {
+                await check;
+            }
             abortSignal?.throwIfAborted();
-            return this.#takeOver(this.#externalTokens);
+            return this.#takeOver(tokens);
         }
         if (this._permits > (this._limit ?? 1)) {
             // This can never succeed. redis-semaphore retries until the timeout, but a wait in the queue would block all others.
@@ -321,14 +324,11 @@ export class Mutex implements AsyncDisposable {
         options.label = token !== undefined && Buffer.byteLength(label ?? "") > MAX_LABEL_BYTES ? undefined : label;
         options.slots = this._limit;
         options.pollInterval = this.#retryInterval;
-        const wanted = { name: this._key, hasChosenToken: token !== undefined };
-        let taker = client;
         try {
-            const leases = await acquireInPlace(this._client, REDIS_SEMAPHORE, client, wanted, (found, waited) => {
-                taker = found;
-                return this.acquireLeases(found, options, Math.max(this.#timeout - waited, 0), abortSignal);
-            });
-            this.#addHolding(taker, leases, renews);
+            const leases = await acquireInPlace(wanted, () =>
+                this.acquireLeases(client, options, this.#timeout, abortSignal),
+            );
+            this.#addHolding(client, leases, renews);
             return true;
         } catch (error) {
             if (error instanceof AcquireTimeoutError) {
@@ -406,16 +406,10 @@ export class Mutex implements AsyncDisposable {
     async #refresh(holding: Holding, outage: number): Promise<boolean> {
         checkExpiry(this.#ttl);
         const start = performance.now();
-        const { count, valid } = await callWhereHeld(
-            this._client,
-            { taker: holding.client, name: this._key },
-            (client) => {
-                holding.client = client;
-                const action =
-                    this._limit === undefined && storesTokens(client) ? TokenAction.SET : TokenAction.AT_LEAST;
-                return actByTokens(client, this.#names(), holding.tokens, action, outage, this.#ttl);
-            },
-        );
+        const client = holdingClient(this._client, holding.client);
+        holding.client = client;
+        const action = this._limit === undefined && storesTokens(client) ? TokenAction.SET : TokenAction.AT_LEAST;
+        const { count, valid } = await actByTokens(client, this.#names(), holding.tokens, action, outage, this.#ttl);
         const isHeld = count === this._permits;
         holding.until = isHeld ? Math.max(start + valid, holding.until) : 0;
         return isHeld;
@@ -473,9 +467,7 @@ export class Mutex implements AsyncDisposable {
     async release(): Promise<void> {
         const outage = outageOf(this._client);
         const byToken = (taker: Client | undefined, tokens: string) =>
-            callWhereHeld(this._client, { taker, name: this._key }, (client) =>
-                actByTokens(client, this.#names(), tokens, TokenAction.RELEASE, outage),
-            );
+            actByTokens(holdingClient(this._client, taker), this.#names(), tokens, TokenAction.RELEASE, outage);
         const releases: Promise<unknown>[] = [...this.#held].map((holding) => {
             this.#forget(holding);
             const { client, leases, tokens } = holding;

@@ -9,11 +9,12 @@ import { EventEmitter } from "node:events";
 import { type Client, TokenAction } from "../api/client.js";
 import type { Lease } from "../api/lease.js";
 import { AcquireTimeoutError, InvalidArgumentError, UnsupportedError } from "../base/error.js";
+import { quoted } from "../base/text.js";
 import { isKnownRedisClient, readRedisClient } from "../redis/clients.js";
 import {
     type AnyClient,
     asClientError,
-    callWhereHeld,
+    holdingClient,
     isOwnClient,
     lockingClient,
     onlyClient,
@@ -48,7 +49,7 @@ import {
     withNumbers,
 } from "./resources.js";
 import { extending, LockKeeper, renewing } from "./using.js";
-import { acquireInPlace, REDLOCK_5 } from "./wrappers.js";
+import { REDLOCK_5 } from "./wrappers.js";
 
 /** How to wait for a lock, and how long to trust it. */
 export interface Options {
@@ -207,6 +208,17 @@ function checkDuration(duration: number): void {
     }
 }
 
+/** Refuses a single name, as redlock 4 takes it. redlock 5 would lock each letter, and so would not exclude the drop-in. */
+function checkResources(resources: unknown): void {
+    if (!Array.isArray(resources)) {
+        const array = typeof resources === "string" ? `[${quoted(resources)}]` : "[...names]";
+        throw new InvalidArgumentError(
+            `the resources are no array; write acquire(${array}, duration) or using(${array}, duration, routine), also in the ` +
+                "programs that still use redlock 5, which locks each letter of a string",
+        );
+    }
+}
+
 /** Returns the fencing tokens by resource. */
 function fencesOf(leases: readonly Lease[]): Record<string, number> {
     // V8 keeps an object that starts without a prototype as a hash table. For any other, each new name would make a hidden class.
@@ -306,25 +318,23 @@ export class Redlock5 extends EventEmitter {
      * Acquires all resources for `duration`. The lock is not renewed, and outlasts this process.
      *
      * @throws {ExecutionError} A resource was still taken at the end of the wait, or the server failed.
-     * @throws {InvalidArgumentError} A name or the duration can't be used.
+     * @throws {InvalidArgumentError} The resources are no array, or a name or the duration can't be used.
      */
     async acquire(resources: string[], duration: number, settings?: Options): Promise<Lock> {
         checkDuration(duration);
+        checkResources(resources);
         const [client, value, timing] = [this.#client, chosenValue(this), this.#timing(settings)];
         const renews = LockKeeper.of(settings) !== undefined && canRenew(client, duration, value);
         const outage = outageOf(this.#givenClient);
         const options = renews ? renewedOptions(duration, outage) : expiringOptions(client, duration, outage, value);
         options.pollInterval = meanPauseOf(timing);
         const given = this.#givenClient;
-        let taker = client;
         let leases: Lease[];
         try {
             const names = namesOf(resources);
-            const wanted = { name: names[0], hasChosenToken: value !== undefined, database: this.database };
-            leases = await acquireInPlace(given, REDLOCK_5, client, wanted, (found, waited) => {
-                taker = found;
-                return acquireAll(found, names, options, timing, given, REDLOCK_5, waited);
-            });
+            const signal = closeSignalOf(given);
+            const wanted = { given, client, caller: REDLOCK_5, name: names[0], database: this.database, signal };
+            leases = await acquireAll(wanted, names, options, timing);
         } catch (error) {
             const vote = error instanceof AcquireTimeoutError ? partlyAppliedError(0, resources.length, error) : error;
             throw isFailure(error) ? this.#failure(vote as Error, attemptsOf(timing)) : error;
@@ -333,7 +343,7 @@ export class Redlock5 extends EventEmitter {
         const lock = new Lock(this, resources, tokensOf(leases), this.#attempts(), expiration, settings);
         lock.fences = fencesOf(leases);
         lock.fence = leases[0]?.fence;
-        takers.set(lock, taker);
+        takers.set(lock, client);
         // Look the keeper up again: a subclass may have stopped waiting for this call meanwhile, which ends its `using`.
         const keeper = LockKeeper.of(settings);
         if (renews && keeper && leases.length > 0) {
@@ -344,12 +354,8 @@ export class Redlock5 extends EventEmitter {
         return lock;
     }
 
-    #whereHeld<T>(lock: Lock, names: string[], call: (client: Client) => Promise<T>): Promise<T> {
-        return callWhereHeld(
-            this.#givenClient,
-            { taker: takers.get(lock), name: names[0], database: this.database },
-            call,
-        );
+    #clientOf(lock: Lock): Client {
+        return holdingClient(this.#givenClient, takers.get(lock), this.database);
     }
 
     #timing(settings: Options | undefined): Redlock5["settings"] {
@@ -392,8 +398,12 @@ export class Redlock5 extends EventEmitter {
         renewing.delete(lock.value);
         const request = leases
             ? releaseAll(leases)
-            : this.#whereHeld(lock, names, (client) =>
-                  actByTokens(client, names, lock.value, TokenAction.RELEASE, outageOf(this.#givenClient)),
+            : actByTokens(
+                  this.#clientOf(lock),
+                  names,
+                  lock.value,
+                  TokenAction.RELEASE,
+                  outageOf(this.#givenClient),
               ).then(({ count }) => count);
         const applied = await this.#send(request);
         if (applied < names.length) {
@@ -419,9 +429,7 @@ export class Redlock5 extends EventEmitter {
         const outage = extending.has(existing) ? Math.max(existing.expiration - start, 0) : outageOf(this.#givenClient);
         const action = renewing.has(value) ? TokenAction.AT_LEAST : TokenAction.SET;
         const safe = await this.#send(
-            this.#whereHeld(existing, names, (client) =>
-                extendAll(client, names, value, duration, outage, closed, action),
-            ),
+            extendAll(this.#clientOf(existing), names, value, duration, outage, closed, action),
         );
         if (safe === false) {
             throw this.#failure(partlyAppliedError(0, names.length));

@@ -8,7 +8,7 @@ import { EventEmitter } from "node:events";
 import { type Client, TokenAction } from "../api/client.js";
 import { AcquireTimeoutError, InvalidArgumentError, UnsupportedError } from "../base/error.js";
 import { nextTick } from "../base/globals.js";
-import { type AnyClient, asClientError, callWhereHeld, lockingClient, onlyClient, outageOf } from "./clients.js";
+import { type AnyClient, asClientError, holdingClient, lockingClient, onlyClient, outageOf } from "./clients.js";
 import { closeSignalOf, quitClient } from "./closing.js";
 import {
     actByTokens,
@@ -33,7 +33,7 @@ import {
     refuseScripts,
     withNumbers,
 } from "./resources.js";
-import { acquireInPlace, REDLOCK_4 } from "./wrappers.js";
+import { REDLOCK_4 } from "./wrappers.js";
 
 type Resource = string | string[];
 type Callback<T> = (error: Untyped, value?: T) => void;
@@ -202,22 +202,19 @@ class Redlock extends EventEmitter {
             retryDelay: retryDelay || this.retryDelay,
         };
         const given = this.#givenClient;
-        let taker = this.#client;
-        const options = expiringOptions(taker, ttl, outageOf(given), chosenValue(this));
+        const client = this.#client;
+        const options = expiringOptions(client, ttl, outageOf(given), chosenValue(this));
         options.pollInterval = meanPauseOf(timing);
         const names = namesOf(resource);
-        const wanted = { name: names[0], hasChosenToken: options.token !== undefined };
-        const leases = await acquireInPlace(given, REDLOCK_4, taker, wanted, (found, waited) => {
-            taker = found;
-            return acquireAll(found, names, options, timing, given, REDLOCK_4, waited);
-        }).catch((error) => {
+        const wanted = { given, client, caller: REDLOCK_4, name: names[0], signal: closeSignalOf(given) };
+        const leases = await acquireAll(wanted, names, options, timing).catch((error) => {
             throw this.#failure(error, exceededText(timing.retryCount, resource), attemptsOf(timing));
         });
         const expiration = expirationOf(Date.now(), remainingOf(leases), ttl, timing);
         const attempts = attemptsOf(timing, leases);
         const lock = new Lock(this, resource, tokensOf(leases), expiration, attempts, timing.retryCount - attempts);
         lock.fence = leases[0]?.fence;
-        takers.set(lock, taker);
+        takers.set(lock, client);
         handleOf(leases)?.abandon();
         return lock;
     }
@@ -251,8 +248,12 @@ class Redlock extends EventEmitter {
     async #unlock(lock: Lock): Promise<void> {
         const { resource, value } = lock;
         const [names, message] = [namesOf(resource), `Unable to fully release the lock on resource "${resource}".`];
-        const request = this.#whereHeld(lock, names, (client) =>
-            actByTokens(client, names, value, TokenAction.RELEASE, outageOf(this.#givenClient)),
+        const request = actByTokens(
+            this.#clientOf(lock),
+            names,
+            value,
+            TokenAction.RELEASE,
+            outageOf(this.#givenClient),
         );
         if ((await this.#send(request, message)).count < names.length) {
             throw new LockError(message, 1);
@@ -273,9 +274,7 @@ class Redlock extends EventEmitter {
         const start = Date.now();
         const [outage, closed] = [outageOf(this.#givenClient), closeSignalOf(this.#givenClient)];
         const names = namesOf(lock.resource);
-        const request = this.#whereHeld(lock, names, (client) =>
-            extendAll(client, names, lock.value, ttl, outage, closed),
-        );
+        const request = extendAll(this.#clientOf(lock), names, lock.value, ttl, outage, closed);
         const safe = await this.#send(request, message);
         if (safe === false) {
             throw new LockError(message, 1);
@@ -284,8 +283,8 @@ class Redlock extends EventEmitter {
         return lock;
     }
 
-    #whereHeld<T>(lock: Lock, names: string[], call: (client: Client) => Promise<T>): Promise<T> {
-        return callWhereHeld(this.#givenClient, { taker: takers.get(lock), name: names[0] }, call);
+    #clientOf(lock: Lock): Client {
+        return holdingClient(this.#givenClient, takers.get(lock));
     }
 
     /** Awaits a request, and turns a failure of the server into redlock's error. */

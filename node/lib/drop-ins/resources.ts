@@ -4,10 +4,8 @@ import { isUtf8 } from "node:buffer";
 import { type Client, type DropInOptions, TokenAction } from "../api/client.js";
 import type { Lease } from "../api/lease.js";
 import { FencelockError, InvalidArgumentError, UnsupportedError } from "../base/error.js";
-import type { AnyClient } from "./clients.js";
-import { closeSignalOf } from "./closing.js";
 import { actByTokens, checkExpiry, UNLIMITED_WAIT_MS } from "./common.js";
-import { type Caller, checkWrappers } from "./wrappers.js";
+import { acquireInPlace, type Wanted } from "./places.js";
 
 /** @internal */
 export interface Timing {
@@ -61,6 +59,9 @@ function nameOf(resource: unknown): string {
     if (resource === undefined || resource === null || (Buffer.isBuffer(resource) && !isUtf8(resource))) {
         throw new InvalidArgumentError("a resource is missing or is not UTF-8; give a text or a number for each");
     }
+    if (Array.isArray(resource) || resource instanceof Set || resource instanceof Map) {
+        throw new InvalidArgumentError("a resource is a collection; give one flat array of names: [...names]");
+    }
     return String(resource);
 }
 
@@ -78,31 +79,21 @@ export function chosenValue(redlock: object): string | undefined {
     return typeof _random === "function" ? String(_random.call(redlock)) : undefined;
 }
 
-/** Acquires all resources, and waits in their queues for as long as redlock would retry, less the ms that it has `waited`. @internal */
-export async function acquireAll(
-    client: Client,
-    names: string[],
-    options: DropInOptions,
-    timing: Timing,
-    given: AnyClient,
-    caller: Caller,
-    waited: number,
-): Promise<Lease[]> {
-    const signal = closeSignalOf(given);
-    const check = checkWrappers(given, caller, names[0], signal);
-    if (check !== undefined) {
-        await check;
-    }
+/** Acquires all resources, and waits in their queues for as long as redlock would retry. @internal */
+export function acquireAll(wanted: Wanted, names: string[], options: DropInOptions, timing: Timing): Promise<Lease[]> {
+    const { client, signal } = wanted;
     const { retryCount } = timing;
     const timeout =
         retryCount === -1
             ? UNLIMITED_WAIT_MS
-            : Math.min(Math.max(retryCount * meanPauseOf(timing) - waited, 0), UNLIMITED_WAIT_MS);
+            : Math.min(Math.max(retryCount * meanPauseOf(timing), 0), UNLIMITED_WAIT_MS);
     const locks = client.dropInLocks(names, options);
-    if (locks.length > 1) {
-        return await client.lockAll(locks).acquire({ timeout, signal });
-    }
-    return locks[0] ? [await locks[0].acquire({ timeout, signal })] : [];
+    return acquireInPlace(wanted, async () => {
+        if (locks.length > 1) {
+            return await client.lockAll(locks).acquire({ timeout, signal });
+        }
+        return locks[0] ? [await locks[0].acquire({ timeout, signal })] : [];
+    });
 }
 
 /**

@@ -1,8 +1,9 @@
 /**
- * Reports fencelock's own URL parameters in a Redis client that was made from such a URL. They are not followed: other lock
+ * Finds fencelock's own URL parameters in a Redis client that was made from such a URL. They are not followed: other lock
  * libraries ignore them, and would then not be excluded.
  */
 
+import { InvalidArgumentError } from "../base/error.js";
 import { URL } from "../base/globals.js";
 import { warn } from "../engine/log.js";
 
@@ -47,7 +48,8 @@ export function ignoredParameters(sources: unknown[], applied: { prefix: unknown
             return false;
         }
         if (isPrefix(name)) {
-            return value !== String(applied.prefix ?? "");
+            // Beside the client's own key prefix, `prefix` is the option of another library, such as a queue.
+            return String(applied.prefix ?? "") === "";
         }
         const normalized = normalize(name);
         return DATABASES.includes(normalized) ? value !== String(applied.db ?? 0) : OTHERS.includes(normalized);
@@ -66,17 +68,25 @@ function entriesOf(source: unknown): [string, unknown][] {
     return [...new URL(source.replace(/^[^?]*/, "redis://host")).searchParams];
 }
 
-/** Warns once of each parameter that has no effect. An option for the prefix replaces the URL's. @internal */
-export function warnOfParameters(ignored: string[], { prefix }: { prefix?: unknown }): void {
-    for (const name of ignored) {
-        if (!warnedOf.has(name) && (prefix === undefined || !isPrefix(name))) {
-            warnedOf.add(name);
-            const advice = isPrefix(name)
-                ? ", so its locks don't exclude those of a URL with that prefix; to keep its locks, remove the parameter, and " +
-                  "leave the client's own keyPrefix as it is; to move to the URL's, stop all its programs, and use connect(url)"
-                : "; to keep its locks, remove the parameter; to apply it, stop all its programs, as the URL may name other " +
-                  "locks, and use connect(url)";
-            warn(`the Redis client has fencelock's parameter ${name}, which has no effect there${advice}`);
-        }
+/** Refuses parameters that have no effect, unless an option replaces them. @internal */
+export function refuseParameters(ignored: string[], options: object = {}): void {
+    const given = Object.entries(options).flatMap(([name, value]) => (value === undefined ? [] : [normalize(name)]));
+    const name = ignored.find((one) => !given.includes(isPrefix(one) ? "prefix" : normalize(one)));
+    if (name !== undefined) {
+        throw new InvalidArgumentError(
+            `the Redis client has fencelock's URL parameter ${name}, which has no effect there; write connect(url) to apply it, ` +
+                "or remove it to keep the locks that were taken through this client",
+        );
+    }
+}
+
+/** Warns once of each parameter in a drop-in's client. The replaced library ignores it, so the drop-in has to as well. @internal */
+export function warnOfParameters(ignored: string[]): void {
+    for (const name of ignored.filter((one) => !warnedOf.has(one))) {
+        warnedOf.add(name);
+        warn(
+            `the Redis client has fencelock's URL parameter ${name}, which a drop-in ignores, as the old library does; remove ` +
+                "it, or stop all programs that share these locks, and give the drop-in `await connect(url)`",
+        );
     }
 }

@@ -1,7 +1,4 @@
-/**
- * Watches a Redis client for the commands that change the state of its connection. No setting shows a database that a raw `SELECT`
- * has chosen, or an open transaction.
- */
+/** Watches a Redis client for a `SELECT` whose database no setting shows. */
 
 import { kindOf, type RedisClient, type UntypedFields } from "./clients.js";
 
@@ -9,42 +6,31 @@ import { kindOf, type RedisClient, type UntypedFields } from "./clients.js";
 export interface Session {
     /** How many commands have chosen a database that the client's settings don't show. */
     selections: number;
-    /** The socket of ioredis on which a transaction is open. A new connection has none. */
-    transactionSocket?: unknown;
     /** Whether this kind of client can choose a database that its settings don't show. */
     readonly needsWatcher: boolean;
     /** The `sendCommand` that watches the client. The program may have replaced it since. */
     watcher?: unknown;
 }
 
-type Observer = (session: Session, client: UntypedFields, sent: UntypedFields) => void;
+type Observer = (session: Session, sent: UntypedFields) => void;
 
-/** The sessions by the methods that watch them: a new proxy has another identity than its client, but the same methods. */
+/** The sessions by their clients, and by the methods that watch them: a new proxy has another identity than its client, but the same methods. */
 const sessions = new WeakMap<object, Session>();
 
 const SELECTS = /^(select|reset)$/i;
-const CHANGES_SESSION = /^(select|reset|multi|exec|discard)$/i;
 
-function observeIoredis(session: Session, client: UntypedFields, command: UntypedFields): void {
-    const name = command?.name;
-    if (!CHANGES_SESSION.test(name)) {
-        return;
-    }
-    if (!SELECTS.test(name)) {
-        session.transactionSocket = name.toLowerCase() === "multi" ? client.stream : undefined;
-    } else if (name !== "select") {
-        // ioredis records the database itself, but only for the name in lower case.
-        session.selections += 1;
-    }
+function observeIoredis(session: Session, command: UntypedFields): void {
+    // ioredis records the database itself, but only for the name in lower case.
+    session.selections += Number(command?.name !== "select" && SELECTS.test(command?.name));
 }
 
-function observeWords(session: Session, _: unknown, words: unknown): void {
+function observeWords(session: Session, words: unknown): void {
     session.selections += Number(SELECTS.test(String(Array.isArray(words) ? words[0] : words)));
 }
 
-function observeBatch(session: Session, client: unknown, commands: UntypedFields): void {
+function observeBatch(session: Session, commands: UntypedFields): void {
     for (const { args } of Array.isArray(commands) ? commands : []) {
-        observeWords(session, client, args);
+        observeWords(session, args);
     }
 }
 
@@ -70,12 +56,14 @@ const OBSERVERS: Record<string, Record<string, Observer>> = {
 export function sessionOf(redis: RedisClient & UntypedFields): Session {
     // node-redis derives its views, such as that of `withTypeMapping`, from `_self`.
     const client: UntypedFields = redis._self ?? redis;
-    const known = sessions.get(client.sendCommand);
+    const known = sessions.get(client) ?? sessions.get(client.sendCommand);
     if (known !== undefined) {
+        sessions.set(client, known);
         return known;
     }
     const observers = Object.entries(OBSERVERS[kindOf(redis) ?? ""] ?? {}).filter(([name]) => name in client);
     const session: Session = { selections: 0, needsWatcher: observers.length > 0 };
+    sessions.set(client, session);
     if (observers.every(([name]) => isMethodOfClass(client, name))) {
         for (const [name, observe] of observers) {
             watch(client, name, session, observe);
@@ -98,7 +86,7 @@ function watch(client: UntypedFields, name: string, session: Session, observe: O
     // The class's method is looked up for each use, as tracing or a test may patch it later.
     const method = () => prototype[name] ?? prototype.SELECT;
     function watcher(this: UntypedFields, ...args: UntypedFields[]): unknown {
-        observe(session, this, args[0] as UntypedFields);
+        observe(session, args[0] as UntypedFields);
         return method().apply(this, args);
     }
     // A test reads the fields of a spy on the class through its client.

@@ -4,12 +4,10 @@ import { resolve } from "node:path";
 import { type ConnectOptions, checkConnect } from "../api/options.js";
 import { isBytes } from "../base/globals.js";
 import { type Host, refuseClient, type Settings } from "./clients.js";
-import { warnOfParameters } from "./parameters.js";
 
 /** Returns the arguments for `connect`. The given options override those of the Redis client. @internal */
 export function toTarget(settings: Settings, given: ConnectOptions): [url: string, options: ConnectOptions] {
     checkConnect(given);
-    warnOfParameters(settings.ignored, given);
     const own: ConnectOptions = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined));
     const prefix = settings.prefix?.length ? { prefix: asText(settings.prefix) } : {};
     const { credentials, tls } = settings;
