@@ -32,6 +32,8 @@ type Locker struct {
 	client       *fencelock.Client
 	settings     settings
 	recentStarts *recentStarts
+	// keys is nil if the program has given a client of fencelock.
+	keys dropin.KeyCheck
 	// running maps the name of each running job to its *fencelock.Lease.
 	running sync.Map
 }
@@ -46,12 +48,17 @@ func NewLocker(client *fencelock.Client, options ...Option) *Locker {
 
 // NewRedisLocker is [NewLocker] on the server of a go-redis client. It connects at the first job. Errors are those of
 // [goredisfencelock.Shared].
+//
+// Before the first job, a short-lived key shows whether the client writes where its options say. If not, each run fails
+// with ErrInvalidArgument.
 func NewRedisLocker(from redis.UniversalClient, options ...Option) (*Locker, error) {
 	client, err := goredisfencelock.Shared(from)
 	if err != nil {
 		return nil, err
 	}
-	return NewLocker(client, options...), nil
+	locker := NewLocker(client, options...)
+	locker.keys = dropin.NewKeyCheck(from, client)
+	return locker, nil
 }
 
 // Lock acquires the lock of a job, and never waits: a waiter would run the job a second time. It fails with
@@ -65,6 +72,11 @@ func (l *Locker) Lock(ctx context.Context, job string) (_ gocron.Lock, err error
 			err = fmt.Errorf("gocron: failed to obtain lock; %w", err)
 		}
 	}()
+	if l.keys != nil {
+		if err := l.keys.Verify(ctx, job); err != nil {
+			return nil, err
+		}
+	}
 	if err := l.recentStarts.claim(ctx, job); err != nil {
 		return nil, err
 	}

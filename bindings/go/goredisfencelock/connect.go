@@ -16,6 +16,7 @@ import (
 	"sync"
 
 	fencelock "github.com/fencelock/fencelock/bindings/go"
+	"github.com/redis/go-redis/v9"
 )
 
 // Connect is [fencelock.Connect] for a *redis.Client or *redis.ClusterClient, or for *redis.Options,
@@ -24,11 +25,18 @@ import (
 // client's [fencelock.Credentials].
 //
 // Connect fails with ErrInvalidArgument if a setting could lead to another server or database, and can't be read: a
-// Dialer, OnConnect, a Ring. A failover client hides its Sentinels, so pass its options.
+// Dialer, OnConnect, a Ring. A failover client hides its Sentinels, so pass its options. Connect also refuses a
+// *redis.Client whose idle connection has selected another database than its options name.
 func Connect(ctx context.Context, from any, options ...fencelock.ClientOption) (*fencelock.Client, error) {
 	read, err := readSettings(from)
 	if err != nil {
 		return nil, err
+	}
+	// A client without an idle connection would open a new one, which has selected nothing.
+	if rdb, isClient := from.(*redis.Client); isClient && rdb.PoolStats().IdleConns > 0 {
+		if err := refuseSelectedDatabase(ctx, rdb, rdb.Options().DB); err != nil {
+			return nil, err
+		}
 	}
 	return fencelock.Connect(ctx, read.url, append(read.options(), options...)...)
 }

@@ -250,3 +250,12 @@ func TestClusterSettingsAreReadFromGoRedis(t *testing.T) {
 		expectLockVisible(t, rdb, from)
 	}
 }
+
+func TestAClientThatHasSelectedADatabaseIsRefused(t *testing.T) {
+	t.Parallel()
+	rdb := open(t, &redis.Options{Addr: testredis.Start(t).Address, PoolSize: 1})
+	must(t, rdb.Do(t.Context(), "SELECT", 3).Err())
+	expectRefused(t, fencelock.ErrInvalidArgument, "redis.Options{DB: 3}", rdb)
+	must(t, rdb.Do(t.Context(), "SELECT", 0).Err())
+	expectLockVisible(t, rdb, rdb)
+}

@@ -18,6 +18,8 @@ const (
 	maxWait = 365 * 24 * time.Hour
 	// minTimeout is the least time that the server gets to respond to a try, however short the expiry is.
 	minTimeout = 50 * time.Millisecond
+	// minCheckTimeout is the least time for the check of a client's keys, which may have to open two connections.
+	minCheckTimeout = 2 * time.Second
 )
 
 // Lock is [Mutex.LockContext] without a context.
@@ -71,13 +73,14 @@ func (m *Mutex) acquire(ctx context.Context, value *string, tries int, wait time
 		return err
 	}
 	defer done()
-	if m.pool.CheckKeys != nil {
-		if err := m.pool.CheckKeys(ctx, m.name); err != nil {
-			return err
-		}
-	}
 	timeouts := float64(max(m.expiryFraction(m.timeoutFactor), minTimeout)) * float64(tries)
-	limited, cancel := context.WithTimeout(ctx, wait+cappedDuration(timeouts))
+	limit := wait + cappedDuration(timeouts)
+	unchecked := m.checkKeys(ctx, limit)
+	// After any other failure, the engine waits out the outage or reports it, and the check follows the grant.
+	if errors.Is(unchecked, fencelock.ErrInvalidArgument) || errors.Is(unchecked, context.DeadlineExceeded) {
+		return toRedsyncError(unchecked)
+	}
+	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	fixed := dropin.FixedExpiry(m.expiry, value).(fencelock.LockOption)
 	pace := dropin.PollInterval(wait / time.Duration(max(tries-1, 1))).(fencelock.LockOption)
@@ -89,6 +92,13 @@ func (m *Mutex) acquire(ctx context.Context, value *string, tries int, wait time
 		return takenError()
 	case err != nil:
 		return toRedsyncError(err)
+	}
+	if unchecked != nil {
+		if err := m.checkKeys(ctx, limit); err != nil {
+			// The error is ignored, as the engine retries an unconfirmed release.
+			_ = lease.Unlock(limited)
+			return toRedsyncError(err)
+		}
 	}
 	now := time.Now()
 	held := &grant{fence: lease.Fence(), until: m.until(now, lease.Remaining())}
@@ -105,6 +115,21 @@ func (m *Mutex) acquire(ctx context.Context, value *string, tries int, wait time
 	dropin.Abandon(lease)
 	m.latest.Store(held)
 	return nil
+}
+
+// checkKeys makes sure that the program's Redis client has the keys of the pool's client. If it gets no answer within
+// limit, the error also matches context.DeadlineExceeded.
+func (m *Mutex) checkKeys(ctx context.Context, limit time.Duration) error {
+	if m.pool.CheckKeys == nil {
+		return nil
+	}
+	limited, cancel := context.WithTimeout(ctx, max(limit, minCheckTimeout))
+	defer cancel()
+	err := m.pool.CheckKeys(limited, m.name)
+	if err != nil && limited.Err() != nil {
+		return fmt.Errorf("%w (%w)", err, limited.Err())
+	}
+	return err
 }
 
 // totalDelay returns the sum of the delays that redsync would make between this many tries.

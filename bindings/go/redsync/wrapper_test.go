@@ -55,23 +55,78 @@ func TestAClientThatHasMovedToAnotherDatabaseIsRefused(t *testing.T) {
 	}
 }
 
-// blocked gets no reply to SetNX until its channel is closed.
-type blocked struct {
+// stubbed has the test's own SetNX.
+type stubbed struct {
 	redis.UniversalClient
-	until chan struct{}
+	setNX func(ctx context.Context, key string, value any, expiry time.Duration) *redis.BoolCmd
 }
 
-func (b blocked) SetNX(context.Context, string, any, time.Duration) *redis.BoolCmd {
-	<-b.until
-	panic("an unexpected call of a mock")
+func (s *stubbed) SetNX(ctx context.Context, key string, value any, expiry time.Duration) *redis.BoolCmd {
+	return s.setNX(ctx, key, value, expiry)
 }
 
-func TestACheckThatCannotRunRefusesNothing(t *testing.T) {
-	client := blocked{start(t).rdb, make(chan struct{})}
-	locks := redsync.New(goredis.NewPool(client))
-	must(t, locks.NewMutex("a", redsync.WithExpiry(time.Hour)).TryLock())
-	close(client.until)
-	must(t, locks.NewMutex("b", redsync.WithExpiry(time.Hour)).TryLock())
+func tryLockBy(client redis.UniversalClient, name string) error {
+	return redsync.New(goredis.NewPool(client)).NewMutex(name, redsync.WithExpiry(time.Hour)).TryLock()
+}
+
+func TestAMockLocksWithoutACheck(t *testing.T) {
+	s := start(t)
+	must(t, tryLockBy(&stubbed{s.rdb, func(context.Context, string, any, time.Duration) *redis.BoolCmd {
+		panic("an unexpected call of a mock")
+	}}, "a"))
+	must(t, tryLockBy(&stubbed{s.rdb, func(context.Context, string, any, time.Duration) *redis.BoolCmd {
+		return redis.NewBoolResult(true, nil)
+	}}, "b"))
+}
+
+func TestAWrapperIsCheckedAtEachLock(t *testing.T) {
+	s := start(t)
+	client := &stubbed{s.rdb, s.rdb.SetNX}
+	must(t, tryLockBy(client, "a"))
+	client.setNX = renaming{s.rdb}.SetNX
+	if err := tryLockBy(client, "b"); !errors.Is(err, fencelock.ErrInvalidArgument) {
+		t.Fatalf("got %v", err)
+	}
+}
+
+func TestAFailedCheckGrantsNoLockUnlessTheClientRecovers(t *testing.T) {
+	s, failures := start(t), 3
+	client := &stubbed{s.rdb, func(ctx context.Context, key string, value any, expiry time.Duration) *redis.BoolCmd {
+		if failures--; failures >= 0 {
+			return redis.NewBoolResult(false, redis.ErrPoolTimeout)
+		}
+		return s.rdb.SetNX(ctx, key, value, expiry)
+	}}
+	if err := tryLockBy(client, "a"); !errors.Is(err, fencelock.ErrUnavailable) {
+		t.Fatalf("got %v", err)
+	}
+	must(t, tryLockBy(client, "a"))
+}
+
+func TestABusyClientGetsNoLockWithoutItsAnswer(t *testing.T) {
+	s := start(t)
+	client := redis.NewClient(&redis.Options{Addr: s.server.Address, PoolSize: 1, PoolTimeout: time.Hour})
+	defer client.Close()
+	taken := client.Conn()
+	defer taken.Close()
+	must(t, taken.Select(t.Context(), 3).Err())
+	mutex := redsync.New(goredis.NewPool(client)).NewMutex("a", redsync.WithExpiry(time.Hour), redsync.WithTimeoutFactor(0.0001))
+	if err := mutex.TryLock(); !errors.Is(err, fencelock.ErrUnavailable) {
+		t.Fatalf("got %v", err)
+	}
+}
+
+func TestANarrowACLLocksUnlessTheClientHasSelectedADatabase(t *testing.T) {
+	s := start(t)
+	must(t, s.rdb.Do(t.Context(), "ACL", "SETUSER", "exact", "on", ">secret", "~a", "~{a*", "&*", "+@all").Err())
+	for database, want := range map[int]error{0: nil, 3: fencelock.ErrInvalidArgument} {
+		client := redis.NewClient(&redis.Options{Addr: s.server.Address, Username: "exact", Password: "secret", PoolSize: 1})
+		defer client.Close()
+		must(t, client.Do(t.Context(), "SELECT", database).Err())
+		if err := tryLockBy(client, "a"); !errors.Is(err, want) {
+			t.Errorf("database %d: got %v", database, err)
+		}
+	}
 }
 
 func TestAnUnusedPasswordIsAccepted(t *testing.T) {

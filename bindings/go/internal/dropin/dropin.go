@@ -37,4 +37,14 @@ var (
 	Invalid func(message string) error
 	// IsOfFullServer reports whether Redis has refused a call because it is at its maxmemory.
 	IsOfFullServer func(err error) bool
+	// NewKeyCheck returns the check of a go-redis client, whose options client was made from. Package goredisfencelock
+	// assigns it.
+	NewKeyCheck func(redisClient, client any) KeyCheck
 )
+
+// KeyCheck makes sure that a drop-in locks where the program's Redis client would.
+type KeyCheck interface {
+	// Verify fails with ErrInvalidArgument if the keys differ, and with ErrUnavailable if it gets no answer. name is the
+	// lock that the caller wants. Once a client has passed, Verify sends nothing unless there is a sign of a change.
+	Verify(ctx context.Context, name string) error
+}

@@ -8,6 +8,7 @@ import (
 
 	fencelock "github.com/fencelock/fencelock/bindings/go"
 	"github.com/fencelock/fencelock/bindings/go/goredisfencelock"
+	"github.com/fencelock/fencelock/bindings/go/internal/dropin"
 	"github.com/redis/go-redis/v9"
 )
 
@@ -21,7 +22,9 @@ type companion struct {
 	client   *fencelock.Client
 	// calls counts the running calls that use the client. companionsMutex guards it.
 	calls int
-	keys  keyCheck
+	keys  dropin.KeyCheck
+	// pinged is closed after the companion's ping. A probe beside it would open a second connection, without the SELECT.
+	pinged chan struct{}
 }
 
 var (
@@ -36,12 +39,11 @@ func borrow(delegate redis.UniversalClient) (client *fencelock.Client, done func
 	defer companionsMutex.Unlock()
 	c := companions[reflect.ValueOf(delegate)]
 	if c == nil {
-		client, err := goredisfencelock.Connect(context.Background(), delegate, fencelock.Lazy())
+		client, err := goredisfencelock.Connect(context.Background(), settingsOf(delegate), fencelock.Lazy())
 		if err != nil {
 			return nil, nil, err
 		}
-		c = &companion{delegate: delegate, client: client}
-		c.keys = keyCheck{pinged: make(chan struct{}), named: placeOf(delegate)}
+		c = &companion{delegate: delegate, client: client, keys: dropin.NewKeyCheck(delegate, client), pinged: make(chan struct{})}
 		companions[reflect.ValueOf(delegate)] = c
 		go c.closeWhenUnused()
 	}
@@ -54,7 +56,19 @@ func checkKeys(ctx context.Context, delegate redis.UniversalClient, name string)
 	companionsMutex.Lock()
 	c := companions[reflect.ValueOf(delegate)]
 	companionsMutex.Unlock()
-	return c.keys.await(ctx, delegate, c.client, name)
+	select {
+	case <-c.pinged:
+	case <-ctx.Done():
+	}
+	return c.keys.Verify(ctx, name)
+}
+
+// settingsOf returns a plain client's options, for which goredisfencelock.Connect sends no command.
+func settingsOf(delegate redis.UniversalClient) any {
+	if plain, isPlain := delegate.(*redis.Client); isPlain && plain != nil {
+		return plain.Options()
+	}
+	return delegate
 }
 
 func (c *companion) endCall() {
@@ -67,7 +81,7 @@ func (c *companion) endCall() {
 func (c *companion) closeWhenUnused() {
 	// A program may use go-redis only for its locks. The ping opens the connection that redsync would have opened.
 	c.delegate.Ping(context.Background())
-	close(c.keys.pinged)
+	close(c.pinged)
 	for range time.Tick(closeCheckInterval) {
 		if c.delegate.PoolStats().TotalConns == 0 && c.removeIfUnused() {
 			// The client holds no lease, so a failure loses nothing.

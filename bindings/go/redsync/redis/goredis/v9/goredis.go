@@ -22,7 +22,7 @@ func asTypeOf[T ~string](_ T, text string) T { return T(text) }
 // each call of a mutex fails with that error. The pool also works with redsync itself.
 //
 // Before the first lock, a short-lived key shows whether the client writes where its options say. If not, locks fail with
-// ErrInvalidArgument.
+// ErrInvalidArgument. No lock is granted without that answer. A wrapper of a client is checked before each lock.
 //
 // fencelock has a connection of its own for each go-redis client, and closes it within 0.1 s after that client.
 func NewPool(delegate redis.UniversalClient) redsyncredis.Pool {

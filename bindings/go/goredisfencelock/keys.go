@@ -1,0 +1,160 @@
+package goredisfencelock
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	fencelock "github.com/fencelock/fencelock/bindings/go"
+	"github.com/fencelock/fencelock/bindings/go/internal/dropin"
+	"github.com/fencelock/fencelock/bindings/go/internal/engine"
+	"github.com/redis/go-redis/v9"
+)
+
+const (
+	// probeExpiry is how long a probe's key stays if nobody can delete it.
+	probeExpiry = time.Minute
+	// probeNameLength is how many bytes of the lock's name begin a probe's key, so that an ACL or a hook treats both alike.
+	probeNameLength = 120
+)
+
+var databaseField = regexp.MustCompile(`\bdb=(\d+)`)
+
+func init() {
+	dropin.NewKeyCheck = func(redisClient, client any) dropin.KeyCheck {
+		rdb := redisClient.(redis.UniversalClient)
+		return &keyCheck{rdb: rdb, client: client.(*fencelock.Client), named: placeOf(rdb), first: make(chan struct{}, 1)}
+	}
+}
+
+// keyCheck proves that fencelock sees the keys of a go-redis client. A hook, a wrapper or a SELECT can lead that client
+// elsewhere than its options say, and old and migrated processes would then hold a lock together.
+type keyCheck struct {
+	rdb    redis.UniversalClient
+	client *fencelock.Client
+	// named is the place that the options had when client was made.
+	named place
+	// first lets one caller at a time make the first check. A second one would open a connection without the SELECT.
+	first     chan struct{}
+	hasPassed atomic.Bool
+	// isUncheckable is true for a mock, and if an ACL forbids the probe.
+	isUncheckable atomic.Bool
+}
+
+// place is the server and the database in a client's options.
+type place struct {
+	address  string
+	database int
+}
+
+// placeOf returns the zero value for a cluster, or a wrapper that hides its options.
+func placeOf(rdb redis.UniversalClient) place {
+	if single, ok := rdb.(interface{ Options() *redis.Options }); ok {
+		return place{single.Options().Addr, single.Options().DB}
+	}
+	return place{}
+}
+
+func (k *keyCheck) Verify(ctx context.Context, name string) error {
+	if !k.hasPassed.Load() {
+		select {
+		case k.first <- struct{}{}:
+			defer func() { <-k.first }()
+		case <-ctx.Done():
+			return unansweredError(name, ctx.Err())
+		}
+	}
+	// After a change of the options, each new connection of the pool may lead elsewhere.
+	if placeOf(k.rdb) != k.named {
+		return dropin.Invalid(fmt.Sprintf("lock %q: the Addr or DB of the go-redis client has changed since its first "+
+			"lock; make a new client instead", name))
+	}
+	if k.hasPassed.Load() && (isOfGoRedis(k.rdb) || k.isUncheckable.Load()) {
+		return nil
+	}
+	if err := k.compareKeys(ctx, name); err != nil {
+		return err
+	}
+	k.hasPassed.Store(true)
+	return nil
+}
+
+// isOfGoRedis reports whether a client is not the program's wrapper, which may change the keys at any time.
+func isOfGoRedis(rdb redis.UniversalClient) bool {
+	switch rdb.(type) {
+	case *redis.Client, *redis.ClusterClient:
+		return true
+	}
+	return false
+}
+
+// compareKeys writes a key as redsync does, and has fencelock delete it.
+func (k *keyCheck) compareKeys(ctx context.Context, name string) error {
+	token := rand.Text()
+	key := strings.ToValidUTF8(name[:min(len(name), probeNameLength)], "") + ":fl:probe:" + token
+	isWritten, err := k.write(ctx, key, token)
+	if err != nil && !isForbidden(err) {
+		return unansweredError(name, err)
+	}
+	if isWritten {
+		found, err := dropin.ActOnToken(ctx, k.client, key, token, engine.TokenRelease, 0)
+		if found.WasHeld {
+			return nil
+		}
+		// An ACL may allow the probe's key, but not the keys of its queue.
+		if err != nil && !errors.Is(err, fencelock.ErrDenied) {
+			return unansweredError(name, err)
+		}
+		if err == nil {
+			// A mock has written nothing, so only a mock succeeds in writing the key again.
+			if isMock, err := k.write(ctx, key, token); err != nil {
+				return unansweredError(name, err)
+			} else if !isMock {
+				return dropin.Invalid(fmt.Sprintf("lock %q: the go-redis client does not write its keys where its options "+
+					"say; set Options.DB instead of sending SELECT, or for a hook that adds a prefix, give the drop-in "+
+					"fencelock.Connect(ctx, url, fencelock.Prefix(prefix))", name))
+			}
+		}
+	}
+	if err := refuseSelectedDatabase(ctx, k.rdb, k.named.database); err != nil {
+		return err
+	}
+	k.isUncheckable.Store(true)
+	return nil
+}
+
+// write returns false and no error if a mock panics at the call, which its test doesn't expect.
+func (k *keyCheck) write(ctx context.Context, key, token string) (bool, error) {
+	defer func() { _ = recover() }()
+	return k.rdb.SetNX(ctx, key, token, probeExpiry).Result()
+}
+
+// isForbidden reports whether an ACL has refused a command or its key.
+func isForbidden(err error) bool { return redis.HasErrorPrefix(err, "NOPERM") }
+
+func unansweredError(name string, cause error) error {
+	message := fmt.Sprintf("lock %q: the keys of the go-redis client could not be checked (%v); try again", name, cause)
+	return &fencelock.Error{Kind: fencelock.ErrUnavailable, Code: engine.Unavailable, Message: message, Lock: name, Retryable: true}
+}
+
+// refuseSelectedDatabase fails if the server reports another database for a connection of the client. A client that gets
+// no such report passes.
+func refuseSelectedDatabase(ctx context.Context, rdb redis.UniversalClient, named int) error {
+	if placeOf(rdb) == (place{}) {
+		return nil
+	}
+	// A mock may panic at a call that its test doesn't expect.
+	defer func() { _ = recover() }()
+	info, _ := rdb.Do(ctx, "CLIENT", "INFO").Text()
+	if found := databaseField.FindStringSubmatch(info); found != nil && found[1] != strconv.Itoa(named) {
+		return dropin.Invalid(fmt.Sprintf("the go-redis client has selected database %s, but its options name %d; "+
+			"write redis.Options{DB: %[1]s} instead of sending SELECT", found[1], named))
+	}
+	return nil
+}
