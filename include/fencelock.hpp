@@ -19,6 +19,7 @@
 #include <string>
 #include <string_view>
 #include <system_error>
+#include <type_traits>
 #include <utility>
 #include <vector>
 
@@ -812,6 +813,21 @@ private:
   fencelock_cancel *cancel_;
 };
 
+/// The result of a try: a std::optional with the lease, which is empty if the lock is taken.
+template <class Held> class Attempt : public std::optional<Held> {
+public:
+  using std::optional<Held>::optional;
+  using std::optional<Held>::operator=;
+  /// Takes over the lease of an optional.
+  Attempt(std::optional<Held> &&held) noexcept : std::optional<Held>(std::move(held)) {}
+
+  explicit operator bool() const &noexcept { return this->has_value(); }
+  /// Refuses `if (client.try_acquire(name))`, which would release the lock before its block.
+  explicit operator bool() && = delete; // write: if (auto lease = client.try_acquire(name))
+  /// Whether the lock was taken.
+  bool operator!() const noexcept { return !this->has_value(); }
+};
+
 /// A client of one server or store. It is move-only, and works from any thread.
 /// Its destructor leaves leases as they are; close() releases them.
 class Client {
@@ -855,17 +871,23 @@ public:
   }
 
   /// Acquires a lock if it is free at this moment; otherwise returns nothing.
-  std::optional<Lease> try_acquire(std::string_view name) { return attempt(name, nullptr); }
-  std::optional<Lease> try_acquire(std::string_view name, const Options &options) {
+  Attempt<Lease> try_acquire(std::string_view name) { return attempt(name, nullptr); }
+  Attempt<Lease> try_acquire(std::string_view name, const Options &options) {
     return attempt(name, options.handle());
   }
-  std::optional<Lease> try_acquire(std::string_view name, std::error_code &code) {
+  Attempt<Lease> try_acquire(std::string_view name, std::error_code &code) {
     return attempt(name, nullptr, code);
   }
-  std::optional<Lease> try_acquire(std::string_view name, const Options &options,
-                                   std::error_code &code) {
+  Attempt<Lease> try_acquire(std::string_view name, const Options &options, std::error_code &code) {
     return attempt(name, options.handle(), code);
   }
+
+  /// Refuses a list as a name. C++20 would take two texts in braces for the two ends of one.
+  template <std::size_t N, class... Rest, std::enable_if_t<(N > 1), int> = 0>
+  void acquire(const char *const (&)[N], Rest &&...) = delete; // write: acquire_all({"a", "b"})
+  /// Refuses a list as a name, as acquire() does.
+  template <std::size_t N, class... Rest, std::enable_if_t<(N > 1), int> = 0>
+  void try_acquire(const char *const (&)[N], Rest &&...) = delete; // write: try_acquire_all
 
   /// Acquires 1 to 10,000 different locks, all or none. Callers can't deadlock, in whatever order
   /// they name the locks. The options are for every lock, and the timeout for all together.
@@ -888,21 +910,19 @@ public:
   }
 
   /// Acquires all locks if they are free at this moment; otherwise returns nothing.
-  std::optional<Leases> try_acquire_all(const std::vector<std::string> &names) {
+  Attempt<Leases> try_acquire_all(const std::vector<std::string> &names) {
     return try_acquire_all(names, Options());
   }
-  std::optional<Leases> try_acquire_all(const std::vector<std::string> &names,
-                                        const Options &options) {
+  Attempt<Leases> try_acquire_all(const std::vector<std::string> &names, const Options &options) {
     const auto all = combine(names, options);
     std::optional<Lease> first = attempt(names.front(), all.get());
     return first ? std::optional(collect_leases(std::move(*first))) : std::nullopt;
   }
-  std::optional<Leases> try_acquire_all(const std::vector<std::string> &names,
-                                        std::error_code &code) {
+  Attempt<Leases> try_acquire_all(const std::vector<std::string> &names, std::error_code &code) {
     return try_acquire_all(names, Options(), code);
   }
-  std::optional<Leases> try_acquire_all(const std::vector<std::string> &names,
-                                        const Options &options, std::error_code &code) {
+  Attempt<Leases> try_acquire_all(const std::vector<std::string> &names, const Options &options,
+                                  std::error_code &code) {
     return detail::caught(code, [&] { return try_acquire_all(names, options); });
   }
 

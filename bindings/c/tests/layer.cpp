@@ -16,6 +16,20 @@ static_assert(std::is_nothrow_move_constructible_v<fencelock::Lease>);
 static_assert(std::is_nothrow_move_assignable_v<fencelock::Client>);
 static_assert(std::is_nothrow_move_assignable_v<fencelock::Leases>);
 
+// The result of a try is a condition only once it has a name, which keeps the lease.
+using Tried = decltype(std::declval<fencelock::Client>().try_acquire("a"));
+using TriedAll = decltype(std::declval<fencelock::Client>().try_acquire_all({"a", "b"}));
+static_assert(!std::is_constructible_v<bool, Tried> && std::is_constructible_v<bool, Tried &>);
+static_assert(!std::is_constructible_v<bool, TriedAll>);
+static_assert(std::is_convertible_v<Tried, std::optional<fencelock::Lease>>);
+
+// Without the refusal, a list as a name compiles from C++20 on.
+template <class Client, class = void> constexpr bool TAKES_A_LIST = false;
+template <class Client>
+constexpr bool
+    TAKES_A_LIST<Client, std::void_t<decltype(std::declval<Client>().acquire({"a", "b"}))>> = true;
+static_assert(!TAKES_A_LIST<fencelock::Client>);
+
 template <class Call> static fencelock::error thrown(Call call) {
   try {
     call();
