@@ -1665,13 +1665,22 @@ int32_t fencelock_begin_release(fencelock_lease *lease, void *userdata, fenceloc
 int32_t fencelock_release_nowait(fencelock_lease *lease, fencelock_error **error);
 
 /**
- * Stops the renewal without a release. The lock stays taken until its TTL is over. This is for
- * languages whose garbage collector finds a lease that the program did not release, but may still
- * rely on. The lease still has to be freed. Any thread.
+ * Stops the renewal without a release. The lock stays taken until its TTL is over. The lease
+ * still has to be freed. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`.
  */
 int32_t fencelock_lease_abandon(fencelock_lease *lease, fencelock_error **error);
+
+/**
+ * Gives up a lease that a garbage collector has found. The program did not release it, and may still
+ * be working under it. So a renewed lease stays held until its client closes, and a warning is logged.
+ * A lease without renewal expires. The lease still has to be freed. Any thread.
+ *
+ * Errors: `FENCELOCK_INVALID_ARGUMENT`.
+ */
+int32_t fencelock_lease_forget(fencelock_lease *lease,
+                               fencelock_error **error);
 
 /**
  * Ends the lease, and leaves the lock taken for `keep` ms from now on, 24 h at most. The lock
