@@ -158,6 +158,27 @@ class TestTransactions < Minitest::Test
     assert_equal 0, Row.where(test: @id).count
   end
 
+  # Older versions of Timeout end a block by `throw`, after which Active Record calls no rollback.
+  def test_a_commit_that_is_left_by_throw_frees_the_lock
+    catch(:timeout) { Entry.create!(hooks: {after_create: -> { write }, before_commit: -> { throw :timeout }}) }
+    refute_predicate self, :taken?
+    connection.throw_away!
+    connection.define_singleton_method(:commit_db_transaction) { throw :timeout }
+    catch(:timeout) { Row.transaction { write } }
+    assert_equal [false, 0], [taken?, rows]
+  ensure
+    connection.throw_away!
+  end
+
+  def test_a_transaction_whose_connection_went_to_another_thread_frees_its_lock
+    abandoned = connection.tap(&:begin_transaction)
+    write
+    Row.connection_pool.release_connection
+    elsewhere { eventually { !taken? } }
+  ensure
+    abandoned&.reconnect!
+  end
+
   def test_a_rollback_by_the_database_frees_the_lock
     assert_raises(ActiveRecord::Deadlocked) { Row.transaction { write && raise(ActiveRecord::Deadlocked) } }
     refute_predicate self, :taken?

@@ -19,22 +19,27 @@ module Fencelock
 
       # Extends Active Record's transactions.
       module Transaction
+        # After a `throw` from a callback, as by older versions of Timeout, neither `commit` nor `rollback` follows.
+        def before_commit_records
+          super
+          has_passed = true
+        ensure
+          Keeper.of(self)&.finish unless has_passed
+        end
+
         def commit
           keeper = Keeper.of(self) or return super
 
           begin
             keeper.check
             super
-          rescue LockLostError
-            # Only the block of `transaction` would roll back by itself, and `commit_transaction` would not.
-            connection.rollback_transaction(self)
-            raise
           rescue ::ActiveRecord::ActiveRecordError
-            keeper.finish
+            has_database_failed = true
             raise
           ensure
-            # After an interrupt, the COMMIT may still be on its way. The rollback that follows then frees the locks.
-            keeper.finish if state.completed?
+            # Active Record itself would not roll back after `commit_transaction` or a `throw`. The rollback also waits
+            # for an interrupted COMMIT, which must not take effect after the release.
+            state.completed? || has_database_failed ? keeper.finish : connection.rollback_transaction(self)
           end
         end
 

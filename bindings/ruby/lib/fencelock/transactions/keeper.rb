@@ -27,6 +27,7 @@ module Fencelock
 
       def initialize(connection)
         @connection = connection
+        @owner = connection.owner
         @thread = Thread.current
         @number = FencelockCalls.begin_transaction
         @leases = {}
@@ -37,7 +38,7 @@ module Fencelock
       def ended? = @has_ended
 
       # Whether nobody can end the transaction: its thread or fiber has died, or has returned the connection.
-      def orphaned? = !(@thread.alive? && @connection.owner&.alive?)
+      def orphaned? = !(@thread.alive? && @owner&.alive? && @connection.owner.equal?(@owner))
 
       def job_done?(lease) = @jobs[lease]&.all? { |state| state.committed? || !state.finalized? }
 
