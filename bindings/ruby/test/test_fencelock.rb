@@ -251,18 +251,41 @@ class TestFencelock < Minitest::Test
     end
   end
 
-  def test_a_forgotten_lease_expires_and_a_warning_names_it
+  # Forgets 20 leases, each with its own client, as Ruby's conservative GC may keep any one object alive. Returns the
+  # clients that are left once most of the leases have been collected.
+  def forget_leases(**options)
+    leases, clients = Array.new(2) { ObjectSpace::WeakMap.new }
+    Thread.new do
+      20.times do |number|
+        client = clients[number] = Fencelock.connect("file:#{@folder}/locks")
+        leases[number] = client.lock("lost-#{number}", ttl: LONG_TIME, **options).acquire
+      end
+    end.join
+    GC.start until leases.keys.size < 5
+    clients
+  end
+
+  def test_a_forgotten_lease_lasts_until_its_client_closes_and_a_warning_names_it
     log = StringIO.new
     Fencelock.logger = Logger.new(log)
     # A loss callback must keep its lease alive.
     Thread.new { @client.lock("kept").acquire.on_lost { nil } }.join
-    # Ruby's conservative GC may keep any one lease alive, so the test forgets many.
-    Thread.new { 20.times { |number| @client.lock("lost-#{number}", ttl: 3).acquire.fence } }.join
-    GC.start || sleep(0.01) until (found = log.string[/discarded.*lock="(lost-\d+)"/, 1])
-    @client.lock(found).synchronize { nil }
+    clients = forget_leases
+    GC.start || sleep(0.01) until log.string.match?(/discarded.*"lost-\d+"/)
+    3.times { GC.start }
+    assert_equal [20, 20], [clients.keys.size, @client.list("lost-*").size]
+    clients.each_value(&:close)
+    assert_empty @client.list("lost-*")
     refute_match(/discarded.*lock="kept"/, log.string)
   ensure
     Fencelock.logger = Logger.new($stderr, level: Logger::WARN)
+  end
+
+  def test_a_forgotten_lease_without_renewal_keeps_its_lock_but_not_its_client
+    Fencelock.logger = nil
+    clients = forget_leases(renew: false)
+    GC.start || sleep(0.01) until clients.keys.size < 10
+    assert_equal 20, @client.list("lost-*").size
   end
 
   def test_the_logger_may_be_changed_while_it_writes

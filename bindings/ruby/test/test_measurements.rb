@@ -125,8 +125,10 @@ class TestMeasurements < Minitest::Test
 
   def test_a_subscriber_of_losses_keeps_no_forgotten_lease_alive
     notified("lost.fencelock")
-    Thread.new { lock(ttl: 4).acquire && nil }.join
-    with_timeout { GC.start || sleep(0.1) until @client.inspect_lock("a").holders.empty? }
+    leases = ObjectSpace::WeakMap.new
+    Thread.new { 20.times { |number| leases[number] = lock(number).acquire } }.join
+    with_timeout { GC.start || sleep(0.1) until leases.keys.size < 20 }
+    assert_equal 20, @client.list.size
   end
 
   def test_measurements_are_notifications_while_they_have_a_subscriber

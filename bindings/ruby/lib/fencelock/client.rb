@@ -98,6 +98,10 @@ module Fencelock
   #   end
   #   client.close
   class Client
+    # The clients that renew a garbage-collected lease. Collecting such a client would end the renewal.
+    WITH_FORGOTTEN_LEASES = {}.compare_by_identity
+    private_constant :WITH_FORGOTTEN_LEASES
+
     # @api private
     attr_reader :events, :store
 
@@ -120,6 +124,10 @@ module Fencelock
         end
       end
     end
+
+    # Keeps the client from being garbage-collected. A finalizer calls this, so it must not lock a mutex.
+    # @api private
+    def keep_until_closed = WITH_FORGOTTEN_LEASES[self] = true
 
     # Returns the native handle for a call that may open a connection.
     # @api private
@@ -306,6 +314,7 @@ module Fencelock
 
     def close_now(grace_millis)
       Fencelock.call_uniffi { FencelockCalls.close(@handle, grace_millis) }
+      WITH_FORGOTTEN_LEASES.delete(self)
       @credentials&.stop
     end
 

@@ -6,8 +6,8 @@ module Fencelock
   # A lease can be lost while it is in use, for example if the server is unreachable for longer than the TTL. Call
   # {#check} before each step or register {#on_lost}, and pass {#fence} to the resource so that it rejects late writes.
   #
-  # Release every lease, or use {Lock#synchronize}. If a forgotten lease is garbage-collected, its renewal stops, a
-  # warning names the lock, and the lock expires.
+  # Release every lease, or use {Lock#synchronize}. If a forgotten lease is garbage-collected, a warning names the
+  # lock. The lease stays renewed until its client closes, as the program may still be working under it.
   #
   # @example
   #   lease = client.lock("invoice-17").acquire
@@ -33,9 +33,9 @@ module Fencelock
     attr_reader :waited
 
     # @api private
-    def initialize(client, name, handle, fence)
+    def initialize(client, lock, handle, fence)
       @client = client
-      @name = name
+      @name = lock.name
       # The finalizer shares this array, as it must not refer to the lease itself.
       @handle_box = [handle]
       @custody = Custody.new(false, 0)
@@ -43,15 +43,16 @@ module Fencelock
       @waited = Native.query(:fencelock_lease_waited_us, handle) / 1e6
       @loss_callbacks = nil
       @loss_report = nil
-      ObjectSpace.define_finalizer(self, self.class.finalizer(@handle_box))
+      ObjectSpace.define_finalizer(self, self.class.finalizer(@handle_box, lock.renewing_client))
     end
 
     # @api private
-    def self.finalizer(handle_box)
+    def self.finalizer(handle_box, renewing_client)
       proc do
-        # At exit, the C library releases all locks, so they must not be abandoned.
+        # At exit, the C library releases all locks, and no warning is due.
         if (handle = handle_box.pop) && !Fencelock.ending?
-          Native.fencelock_lease_abandon(handle, nil)
+          renewing_client&.keep_until_closed if Native.query(:fencelock_lease_is_held, handle, :int32) != 0
+          Native.fencelock_lease_forget(handle, nil)
           Native.fencelock_lease_free(handle)
         end
       end
@@ -123,9 +124,9 @@ module Fencelock
 
     # Returns the lease of the next lock that was acquired together with this one.
     # @api private
-    def next(name)
+    def next(lock)
       other = Native.query(:fencelock_lease_next, handle)
-      lease = Lease.new(@client, name, other, Native.query(:fencelock_lease_fence, other))
+      lease = Lease.new(@client, lock, other, Native.query(:fencelock_lease_fence, other))
       lease.report_loss { @loss_report.sibling } if @loss_report
       lease
     end

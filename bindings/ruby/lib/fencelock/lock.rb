@@ -36,6 +36,10 @@ module Fencelock
     # @api private
     def key = [@client.store.id, @name, @tick]
 
+    # The client that renews this lock's leases; nil without renewal.
+    # @api private
+    def renewing_client = (@client if @options.renew?)
+
     # Returns a lock whose acquire also acquires the others. {Lease#next} returns their leases.
     # @api private
     def combined_with(others)
@@ -204,7 +208,7 @@ module Fencelock
         Thread.handle_interrupt(UNINTERRUPTED) do
           number = waiting.first
           end_wait(*waiting.shift(2))
-          accept(leases, waiting, number, call.lease) { Lease.new(@client, @name, call.lease, call.fence) }
+          accept(leases, waiting, number, call.lease) { Lease.new(@client, self, call.lease, call.fence) }
         end
       end
     ensure
@@ -224,7 +228,7 @@ module Fencelock
         if (lease = outcome[:lease]).zero?
           waiting.push(number, outcome[:cancel])
         else
-          accept(leases, waiting, number, lease) { Lease.new(@client, @name, lease, outcome[:fence]) }
+          accept(leases, waiting, number, lease) { Lease.new(@client, self, lease, outcome[:fence]) }
         end
       end
     end

@@ -106,7 +106,7 @@ module Fencelock
     def join(held, acquired, lent)
       Thread.handle_interrupt(UNINTERRUPTED) do
         first = held.last
-        leases = [first] + acquired.drop(1).map { |lock| first.next(lock.name) }
+        leases = [first] + acquired.drop(1).map { |lock| first.next(lock) }
         held.replace([LeaseSet.new(Array.new(@locks.size) { |index| lent[index] || leases.shift })])
       end
     end

@@ -71,6 +71,7 @@ module Fencelock
     attach_function :fencelock_release_nowait, %i[uint64 pointer], :int32
     attach_function :fencelock_lease_owner_token, %i[uint64 pointer pointer], :int32
     attach_function :fencelock_lease_abandon, %i[uint64 pointer], :int32
+    attach_function :fencelock_lease_forget, %i[uint64 pointer], :int32
     attach_function :fencelock_lease_free, %i[uint64], :int32
     attach_function :fencelock_cancel_fire, %i[uint64 pointer], :int32
     attach_function :fencelock_cancel_free, %i[uint64], :int32

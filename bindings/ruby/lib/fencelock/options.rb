@@ -51,6 +51,8 @@ module Fencelock
       others.size < slots && others.all? { |other| other.slots == slots }
     end
 
+    def renew? = @record.renew
+
     def shared? = @record.shared
 
     def slots = @record.slots || 1
