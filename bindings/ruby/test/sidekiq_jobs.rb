@@ -57,3 +57,18 @@ class Active < ActiveJob::Base
   include Controlled
   unique :until_executed, on_conflict: :log
 end
+
+# A periodic job that reports whether it ran, and when it begins to wait for another run.
+class Periodic
+  include Sidekiq::Worker
+  include Controlled
+
+  def perform(key)
+    redis = Redis.new(url: ENV.fetch("REDIS_URL"))
+    client = Fencelock.connect(Sidekiq)
+    client.define_singleton_method(:await_change) { |*given| redis.set("waiting:#{key}", 1) && super(*given) }
+    redis.rpush("ran:#{key}", client.every(key, 86_400, label: "é" * 64) { super }.to_s)
+  ensure
+    client.close
+  end
+end

@@ -342,9 +342,12 @@ class TestPlainJobEndings < Minitest::Test
 
   def test_a_job_that_enqueues_itself_gets_a_warning
     warnings = []
-    Sidekiq.logger.stub(:warn, ->(text) { warnings << text }) { work(job: -> { enqueue }) }
+    Sidekiq.logger.define_singleton_method(:warn) { |text| warnings << text }
+    work(job: -> { enqueue })
     assert_match(/#{@lock}.*until_and_while_executing/, warnings.join)
     assert_ended
+  ensure
+    Sidekiq.logger.singleton_class.remove_method(:warn)
   end
 
   def test_middleware_skips_an_inline_job

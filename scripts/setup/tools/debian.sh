@@ -10,6 +10,7 @@ debian_package default-jdk-headless command -v javac
 debian_package g++ command -v g++
 debian_package gcc command -v cc
 debian_package libhiredis-dev test -e /usr/include/hiredis/hiredis.h
+debian_package libpq-dev test -e /usr/include/postgresql/libpq-fe.h
 debian_package libsqlite3-dev test -e /usr/include/sqlite3.h
 debian_package maven command -v mvn
 debian_package musl compgen -G '/lib/ld-musl-*.so.1'

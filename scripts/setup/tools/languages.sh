@@ -16,29 +16,40 @@ tool python-3.14 install_python 'python=3.14.8=*_cp314' "$requirements"
 tool python-3.14t install_python 'python=3.14.7=*_cp314t' "$requirements" 'gevent|hiredis|lupa'
 tool python-3.15 install_python 'python=3.15.1=*_cp315' "$requirements" lupa
 
-# The gem ffi has a part in C, which must be built for each Ruby. Its source is that of Debian 13, as other gems are Debian's.
-install_ffi() (
-    export GEM_HOME="$into/share/rubygems"
+# Builds a gem with a part in C for the Ruby in the folder HOME: build_gem HOME NAME [OPTION…]
+# Its source is that of Debian 13, as other gems are Debian's.
+build_gem() (
     enter_debian_13 deb-src
-    mkdir ffi
-    "${apt[@]}" source --only-source --download-only ruby-ffi/trixie
-    tar --extract --file ruby-ffi_*.orig.tar.* --directory ffi --strip-components 1
-    cd ffi || return
-    # The gemspec asks git for the files.
-    sed -i '/s\.files = /,/s\.extensions/c s.files = Dir["{lib,ext}/**/*"]; s.extensions << "ext/ffi_c/extconf.rb"' ffi.gemspec
+    mkdir source
+    "${apt[@]}" source --only-source --download-only "ruby-$2/trixie"
+    tar --extract --file "ruby-$2"_*.orig.tar.* --directory source --strip-components 1
+    cd source || return
+    # Each gemspec asks git for the files. That of ffi also wants a copy of libffi, which Debian has removed.
+    git init --quiet && git add --force .
+    [[ "$2" != ffi ]] ||
+        sed -i '/s\.files = /,/s\.extensions/c s.files = Dir["{lib,ext}/**/*"]; s.extensions << "ext/ffi_c/extconf.rb"' ffi.gemspec
     # This Ruby calls the tools by the names that they have at conda-forge.
     mkdir "$work/bin"
     for tool in cc gcc pkg-config; do ln -s "$(command -v "$tool")" "$work/bin/$(uname -m)-conda-linux-gnu-$tool"; done
-    PATH="$into/bin:$work/bin:$PATH"
-    gem build --silent --output ffi.gem ffi.gemspec
-    gem install --quiet --local --no-document ffi.gem -- --enable-system-libffi
+    PATH="$1/bin:$work/bin:$PATH"
+    gem build --silent --output built.gem "$2.gemspec"
+    gem install --quiet --local --no-document --install-dir "$GEM_HOME" built.gem -- "${@:3}"
 )
 install_ruby() {
     from_conda "$1"
-    install_ffi
+    GEM_HOME="$into/share/rubygems" build_gem "$into" ffi --enable-system-libffi
 }
 tool ruby-3.1 install_ruby 'ruby=3.1.*'
 tool ruby-4.0 install_ruby ruby=4.0.6
+
+# The gems that the tests need on the newest Ruby, beside those of newer-gems and newer-rails.
+install_gems_for() {
+    local home
+    home="$(scripts/setup/tool.sh libpq-dev "$1")"
+    unpack_gems ruby-{globalid,i18n,rack,redis-namespace,tzinfo}
+    GEM_HOME="$into/gems" build_gem "$home" pg
+}
+tool newest-gems install_gems_for ruby-4.0
 
 tool jdk-17 from_conda openjdk=17
 tool jdk-25 from_conda openjdk=25

@@ -27,6 +27,7 @@ _FIRST_TIER = "quick" if sys.platform == "linux" else "portable"
 _PARTS = "rust redis pytest node python go jvm postgres zookeeper kubernetes core c cli runtimes"
 _PARTS += " ruby torture orms rails"
 _TOOLS = "valkey redis-8 redis-6.2 postgres-18 kvrocks python-3.14 node-24 rust-1.90"
+_TOOLS += " newest-gems"
 
 
 def _package(name: str, needs: str) -> Step:
@@ -322,4 +323,27 @@ _NEWEST = [
     )
 ]
 
-REST = [*_LINT, *BACKENDS, *_LANGUAGES, *_OTHERS, *_NEWEST]
+
+def _on_newest_ruby(file: str, tests: str = "") -> Step:
+    """Returns a file of Ruby's tests for the newest Ruby, with the newer Rails and Sidekiq."""
+    step = ruby(
+        file, "newest-gems newer-rails newer-gems", f"ruby-{file}-newest".replace("_", "-"), tests
+    )
+    # Debian keeps redis-namespace outside the folder of the gems.
+    variables = (
+        'PATH="$TOOLS/ruby-4.0/bin:$PATH"; RUBYLIB="$TOOLS/newest-gems/usr/lib/ruby/vendor_ruby"'
+    )
+    return with_variables(step, variables, needs="setup-newest-gems")
+
+
+# The railtie's tests are left out: they need more gems with a part in C.
+_RUBY_FILES = "fencelock active_job advisory_locks advisory_rollout job_lock job_transactions"
+_RUBY_FILES += " measurements handover leases safety transactions rails_examples"
+_RUBY_FILES += " transaction_programs mistakes"
+_NEWEST_RUBY = [
+    *(_on_newest_ruby(file) for file in (*_RUBY_FILES.split(), *RUBY_NEWER)),
+    # This test only waits for a TTL of 30 s.
+    _on_newest_ruby("sidekiq", "--exclude /crashed_worker/"),
+]
+
+REST = [*_LINT, *BACKENDS, *_LANGUAGES, *_OTHERS, *_NEWEST, *_NEWEST_RUBY]

@@ -44,7 +44,8 @@ module Fencelock
       def push(...) = Pushes.watch(JobReservation::PUSH_TTL) { super }
 
       # Allows more time for a larger bulk, as the first job's lock must last until all jobs are written.
-      def push_bulk(items, ...)
+      # Callers write `items` without braces. From Ruby 3.4 on, `(items, ...)` would not accept that.
+      def push_bulk(items, *)
         count = items["args"].is_a?(Array) ? items["args"].size : 1000
         Pushes.watch([JobReservation::PUSH_TTL + (count / 10), 600].min) { super }
       end
