@@ -8,6 +8,15 @@ ActiveJob::Base.queue_adapter = :test
 ActiveJob::Base.logger = Logger.new(nil)
 ActiveJob::Uniqueness.configure { |config| config.redlock_servers = [Servers.url] }
 
+# A queue from which workers fetch, and which may deliver a job twice.
+class RemoteAdapter
+  def jobs = @jobs ||= []
+
+  def enqueue(job) = jobs << job.serialize
+
+  def enqueue_at(job, _time) = enqueue(job)
+end
+
 # Tests unique jobs in ActiveJob's test queue. test_sidekiq.rb tests them with real workers.
 class TestActiveJob < Minitest::Test
   include Servers
@@ -25,7 +34,7 @@ class TestActiveJob < Minitest::Test
     Object.send(:remove_const, :ReportJob) if defined?(ReportJob)
     Object.const_set(:ReportJob, Class.new(ActiveJob::Base))
     ReportJob.unique(strategy, on_conflict: :log, **options)
-    ReportJob.define_method(:perform) { |*| work&.call }
+    ReportJob.define_method(:perform) { |*| work&.call(self) }
     ReportJob
   end
 
@@ -66,6 +75,47 @@ class TestActiveJob < Minitest::Test
       work_off
       assert_empty redis.keys("activejob*")
     end
+  end
+
+  # Runs the queued job, and a copy of it that the block returns. The first run ends by `ending` once the copy waits.
+  def run_with_copy(ending)
+    runs = []
+    job(:while_executing) do |running|
+      next if runs.push(true).size > 1
+
+      data = yield running
+      @copy = Thread.new { ActiveJob::Base.execute(data) }
+      eventually { Fencelock::ActiveJobLocks.config.client.inspect_lock(key).waiters == 1 }
+      ending.call
+    end
+    ReportJob.queue_adapter = RemoteAdapter.new
+    ReportJob.discard_on(IOError)
+    ReportJob.perform_later(17)
+    ActiveJob::Base.execute(delivered.first)
+    @copy.join
+    runs.size
+  end
+
+  def delivered = ReportJob.queue_adapter.jobs
+
+  def test_a_redelivered_copy_runs_only_if_the_first_run_fails
+    assert_equal 1, run_with_copy(-> {}) { delivered.first }, "[broken promise] a finished job ran again"
+    assert_equal 2, run_with_copy(-> { raise IOError }) { delivered.first }
+  end
+
+  def test_a_job_that_enqueues_itself_is_no_redelivered_copy
+    assert_equal 2, run_with_copy(-> {}) { |running| running.retry_job.then { delivered.last } }
+    assert_equal 2, run_with_copy(-> {}) { delivered.first.merge("enqueued_at" => (Time.now + 60).utc.iso8601) }
+  end
+
+  def test_a_client_that_has_selected_another_database_is_refused
+    ActiveJob::Uniqueness.config.redlock_servers = [Redis.new(url: Servers.url).tap { _1.call("SELECT", 3) }]
+    error = assert_raises(Fencelock::InvalidArgumentError) { job(:until_executed).perform_later(17) }
+    assert_match(/db: 3/, error.message)
+    ActiveJob::Uniqueness.config.redlock_servers = [Redis.new(url: Servers.url, db: 3).tap(&:ping)]
+    assert ReportJob.perform_later(17)
+  ensure
+    ActiveJob::Uniqueness.config.redlock_servers = [Servers.url]
   end
 
   def test_retry_on_keeps_the_lock_until_the_last_attempt

@@ -219,6 +219,11 @@ class TestAdvisoryLocks < Minitest::Test
     end
   end
 
+  def test_an_id_and_its_text_are_one_name_and_so_is_an_array
+    Invoice.with_advisory_lock(17) { refute(on_other_thread { Invoice.with_advisory_lock("17", 0) { true } }) }
+    assert Invoice.with_advisory_lock(["invoice", 17]) { taken?('["invoice", 17]') }
+  end
+
   def test_a_record_is_no_name
     assert_raises(Fencelock::InvalidArgumentError) { Invoice.with_advisory_lock(Invoice.new) { flunk } }
   end

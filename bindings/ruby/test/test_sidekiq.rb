@@ -272,6 +272,33 @@ class TestSidekiq < Minitest::Test
     started && order("end")
   end
 
+  def test_a_periodic_job_waits_for_its_own_interrupted_run_and_for_no_other
+    ran = -> { redis.blpop("ran:#{name}", timeout: HANG_LIMIT).last }
+    stopping = self.class.start_worker(name)
+    jid = Periodic.set(queue: name, retry: false).perform_async(name)
+    started
+    Periodic.perform_async(name)
+    assert_equal "false", ran.call
+
+    # Sidekiq does the same at a shutdown: it returns the job to a queue, and only then ends the run by an error.
+    Sidekiq::Client.push("class" => Periodic, "args" => [name], "jid" => jid)
+    eventually { redis.exists?("waiting:#{name}", "ran:#{name}") }
+    order "fail"
+    order "end"
+    assert_equal "true", ran.call, "[broken promise] the work of a requeued job was dropped"
+  ensure
+    self.class.stop_worker(stopping)
+  end
+
+  def test_a_bulk_whose_hash_has_no_braces
+    jids = Sidekiq::Client.push_bulk("class" => Executed, "queue" => name, "args" => [[1], [1], [2]])
+    assert_equal 2, jids.compact.size
+    jobs = [1, 2].map { Wrapped.new(_1).tap { |job| job.queue_name = name } }
+    # Rails 7.1 has added this call, for which Sidekiq's adapter writes such a hash.
+    ActiveJob.respond_to?(:perform_all_later) ? ActiveJob.perform_all_later(jobs) : jobs.each(&:enqueue)
+    assert_equal 4, Sidekiq::Queue.new(name).size
+  end
+
   def test_until_and_while_executing
     Both.perform_async(name)
     started
@@ -379,6 +406,11 @@ class TestSidekiq < Minitest::Test
     assert_raises(library::CannotConnectError) { parked.perform_async(name) }
   ensure
     SidekiqUniqueJobs.client = nil
+  end
+
+  def test_a_pool_that_has_selected_another_database_is_refused
+    pool = ConnectionPool.new { Redis.new(url: Servers.url).tap { _1.call("SELECT", 3) } }
+    assert_raises(Fencelock::InvalidArgumentError) { Sidekiq::Client.via(pool) { parked.perform_async(name) } }
   end
 
   def test_a_full_server_raises_the_error_of_sidekiq_which_also_passes_as_an_outage

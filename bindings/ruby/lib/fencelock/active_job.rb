@@ -57,7 +57,7 @@ module Fencelock
       end
 
       # @api private
-      def client = @redlock_servers ? @client ||= SharedClients.for(@redlock_servers.first) : Fencelock.client
+      def client = @redlock_servers ? @client ||= JobClient.for(@redlock_servers.first) : Fencelock.client
     end
 
     @config = Config.new

@@ -2,6 +2,7 @@
 
 require_relative "../fencelock"
 require_relative "full_server"
+require_relative "job_client"
 require_relative "job_fetch"
 require_relative "job_reservation"
 
@@ -94,6 +95,8 @@ module Fencelock
 
     # Whether the block of the last {#run} has ended without returning.
     def failed? = @failed
+
+    def excludes_other_runs? = %i[while_executing until_and_while_executing].include?(@strategy)
 
     # Returns the fields for the job's payload.
     def fields = {NAME => @name, TERMS => [@strategy.to_s, @ttl]}
@@ -313,7 +316,7 @@ module Fencelock
     # Returns whether the job may run.
     def begin_run(exclusive, timeout, foreign, options)
       @settled = true if @copy_queued && own_holder
-      if %i[while_executing until_and_while_executing].include?(@strategy)
+      if excludes_other_runs?
         # This method is retried during an outage, which the lease of an earlier attempt may not have survived.
         release_exclusive
         @exclusive = exclude(exclusive, timeout, options) or return false

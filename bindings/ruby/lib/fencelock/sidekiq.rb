@@ -57,11 +57,11 @@ module Fencelock
 
       # Sets the server of the locks: a {Client}, or a target of {Fencelock.connect}. Default, and nil: Sidekiq's Redis.
       def client=(target)
-        @client = target && SharedClients.for(target)
+        @client = target && JobClient.for(target)
       end
 
       # @api private
-      def client_for(pool) = @client || (@clients[pool] ||= SharedClients.for(pool))
+      def client_for(pool) = @client || (@clients[pool] ||= JobClient.for(pool))
 
       # Sidekiq's test modes have no Redis, and run no server middleware that would free a lock.
       # @api private

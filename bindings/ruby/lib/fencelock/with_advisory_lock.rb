@@ -31,7 +31,7 @@ module Fencelock
     class << self
       # Sets the server for all models' locks: a {Client}, or a target of {Fencelock.connect}. Nil restores the default.
       def client=(target)
-        @client = target && SharedClients.for(target)
+        @client = target && SharedClients.for(target, is_checked: true)
       end
 
       # @api private

@@ -1,6 +1,7 @@
 # frozen_string_literal: true
 
 require_relative "enqueue"
+require_relative "redelivery"
 
 module Fencelock
   module ActiveJobLocks
@@ -73,11 +74,14 @@ module Fencelock
         lock.reservation ? Enqueue.new(@job, lock, delay).store(&) : yield
       end
 
-      def performing(&)
+      def performing(&perform)
         exclusive = strategy == :until_and_while_executing ? @job.runtime_lock_key : lock.name
         limit = @job.lock_options[:runtime_lock_ttl]&.then { |ttl| {max_hold: JobLock.ttl(ttl)} }
         lock.copy_queued = @enqueued
-        return if lock.run(exclusive, fetched: @dequeued && !in_caller?, foreign: @foreign, **limit.to_h, &)
+        fetched = @dequeued && !in_caller?
+        return if lock.run(exclusive, fetched:, foreign: @foreign, **limit.to_h) do
+          fetched && redelivers? ? perform_once(&perform) : perform.call
+        end
 
         conflict(:runtime_conflict, exclusive, @job.lock_options[:on_runtime_conflict] || option(:on_conflict))
       end
@@ -151,6 +155,18 @@ module Fencelock
 
         handler.call(@job, resource: @name, error:)
         false
+      end
+
+      # Whether a copy of the job may wait for a run that succeeds. Sidekiq makes a copy only of a run that it aborts.
+      def redelivers? = lock.excludes_other_runs? && @job.class.queue_adapter_name != "sidekiq"
+
+      def perform_once
+        redelivery = Redelivery.new(@job, lock)
+        return @job.logger&.info("Skipped a copy of the finished job #{@job.job_id}") if redelivery.finished?
+
+        yield
+        # A job that has enqueued itself is not finished.
+        redelivery.note_success unless @enqueued
       end
 
       def strategy = @job.lock_strategy_name

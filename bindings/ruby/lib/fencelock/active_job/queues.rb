@@ -32,15 +32,16 @@ module Fencelock
 
         private
 
-        # Rails 7.2 has :always, :never and :default for this setting, and Rails 8 has true and false.
+        # Rails 7.2 has :always, :never and :default for this setting, Rails 8.1 true and false, and Rails 8.0 all five.
         def rails_defers?(job)
           return false unless defined?(::ActiveJob::EnqueueAfterTransactionCommit)
           return false unless job.is_a?(::ActiveJob::EnqueueAfterTransactionCommit)
 
-          case (setting = job.class.enqueue_after_transaction_commit)
-          when :default then ::ActiveJob::VERSION::MAJOR < 8 && job.queue_adapter.enqueue_after_transaction_commit?
-          else setting && setting != :never
-          end
+          setting = job.class.enqueue_after_transaction_commit
+          return setting if ::ActiveJob.version >= Gem::Version.new("8.1.a")
+          return setting && setting != :never unless setting == :default
+
+          ::ActiveJob::VERSION::MAJOR < 8 && job.queue_adapter.enqueue_after_transaction_commit?
         end
       end
     end
