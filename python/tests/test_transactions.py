@@ -37,6 +37,7 @@ from django_project import committed as committed
 from django_project import database as database
 from fencelock._transactions import _kept
 from fencelock.celery import LockedTask
+from fencelock.filelock import FileLock
 
 pytestmark = [pytest.mark.file, pytest.mark.unix("Celery does not support Windows")]
 
@@ -428,6 +429,13 @@ def hold(lock: contextlib.AbstractContextManager[object]) -> None:
         pay()
 
 
+def test_a_transaction_keeps_no_drop_in(client: fencelock.Client, tmp_path: Path) -> None:
+    with transaction.atomic():
+        with FileLock(tmp_path / "a.lock", client=client):
+            assert client.list()
+        assert not client.list()
+
+
 def test_only_a_lock_for_rows_gets_the_default_timeout(client: fencelock.Client) -> None:
     def default(lock: fencelock.Lock) -> float | None:
         with _kept.waiting(_kept.find_open(), lock, None) as limit:
@@ -479,6 +487,7 @@ def test_a_transaction_releases_its_locks_together(own_server: Server) -> None:
         stack.enter_context(transaction.atomic())
         for row in range(200):
             hold(locks.lock(f"row-{row}", ttl=600))
+        assert len(locks.list()) == 200
         # A commit would also renew the leases.
         transaction.set_rollback(True)
         assert own_server.count_scripts(stack.close) < 20
@@ -525,7 +534,9 @@ with transaction.atomic():
     client.lock("a").acquire().release()
     if (child := os.fork()) == 0:
         client.lock("b").acquire().release()
-        print([one.name for one in client.list()], flush=True)
+        runs = [client.once("job", "1", lambda: None) for _ in range(2)]
+        is_marked = bool(client.list("*:done"))
+        print([one.name for one in client.list()], runs, is_marked, flush=True)
         os._exit(0)
     os.waitpid(child, 0)
 connection.connection.close()
@@ -535,7 +546,7 @@ connection.connection.close()
 def test_a_forked_child_is_outside_its_parents_transaction(
     program: Callable[[str], Program],
 ) -> None:
-    assert program(DJANGO + FORKED).end() == (0, "['a']\n")
+    assert program(DJANGO + FORKED).end() == (0, "['a'] [True, False] True\n")
 
 
 def test_an_exit_inside_a_transaction_frees_its_lock(

@@ -336,8 +336,7 @@ class BaseFileLock(metaclass=_SingletonMeta):
     def _store_lock(self, name: str) -> Any:  # noqa: ANN401 -- a `Lock` of `_client_class`
         """Returns the lock of this name in the given client's store, or in the default store."""
         client: Any = self._client or _holds.default_client(self._client_class)
-        lock = client.lock(name)
-        return _holds.without_retries(lock) if self._client is None else lock
+        return _holds.as_drop_in(client.lock(name), retries=self._client is not None)
 
     def _handle_store_error(self, error: FencelockError) -> None:
         """Logs a failure of the default store, which is optional. Raises any other error."""

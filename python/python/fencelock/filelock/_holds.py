@@ -39,9 +39,9 @@ def default_client(kind: type[ClientT]) -> ClientT:
     return _servers.shared_client(kind, Server(_store_url()))
 
 
-def without_retries(lock: LockT) -> LockT:
-    """Changes a newly created lock to fail at once if its store can't be used."""
-    lock._native = lock._native.for_drop_in(None, None, 0, None)
+def as_drop_in(lock: LockT, *, retries: bool) -> LockT:
+    """Makes a newly created lock a drop-in's. Without `retries`, an outage fails it at once."""
+    lock._native = lock._native.for_drop_in(None, None, None if retries else 0, None)
     return lock
 
 
