@@ -1,7 +1,6 @@
 //! fencelock for Python: thin classes over the blocking API, and over its completions for asyncio.
 //! The idioms (`with`, decorators, exceptions) are in `python/fencelock/`, the locks in the core.
 
-mod batch;
 mod calls;
 mod client;
 mod credentials;
@@ -28,8 +27,6 @@ fencelock_bridge::use_mimalloc!();
 mod _native {
     use pyo3::prelude::*;
 
-    #[pymodule_export]
-    use super::batch::Batch;
     #[pymodule_export]
     use super::calls::{close_all, note_main_thread_ended};
     #[pymodule_export]

@@ -7,7 +7,6 @@ from fencelock.errors import FencelockError, LossReason
 __all__ = [
     "DEFAULT_TTL",
     "URL_VARIABLE",
-    "Batch",
     "Client",
     "CredentialsRequest",
     "Entering",
@@ -212,13 +211,6 @@ class Transaction:
     def begin_check(self, port: Port, number: int, /) -> Operation: ...
     def end(self) -> list[LeaseBase]: ...
 
-@final
-class Batch:
-    def __new__(cls, leases: list[Lease], /) -> Batch: ...
-    def renew(self) -> None: ...
-    def begin_renew(self, port: Port, number: int, /) -> list[Operation]: ...
-
-# Several leases as one. It only refers to them.
 @final
 class LeaseSet:
     def __new__(cls, leases: list[Lease], /) -> LeaseSet: ...

@@ -131,7 +131,7 @@ def jvm(name: str, module: str) -> Step:
 def spring(name: str, profile: str) -> Step:
     """The tests with Spring and Redis clients, in the versions of `boot3` or `boot4`."""
     arguments = f"-f bindings/jvm/libraries -P {profile} test"
-    return _maven(name, f"libraries/target/{profile}", arguments, "setup-core")
+    return _maven(name, f"libraries/target/{profile}", arguments, "setup-core setup-postgres")
 
 
 def ruby(file: str, gems: str = "", name: str = "", tests: str = "") -> Step:

@@ -107,7 +107,6 @@ impl Doctor {
             client.server(),
             format_latency(begun.elapsed())
         ))];
-        let url = self.server.url()?;
         let is_postgres = client.server().starts_with("postgres:");
         let is_kubernetes = client.server().starts_with("kubernetes");
         let is_zookeeper = client.server().starts_with("zookeeper");
@@ -153,7 +152,7 @@ impl Doctor {
                 let reports: Vec<_> = reports.iter().map(|(_, info)| Info(info)).collect();
                 findings.extend(fail_over::check(&reports, user_ttl));
                 if reports.iter().any(sentinels::are_used) {
-                    findings.push(sentinels::compare(&self.server, &url));
+                    findings.push(sentinels::compare(&self.server, &self.server.url()?));
                 }
             }
             Err(error) if is_postgres || is_kubernetes || is_zookeeper => {
@@ -165,7 +164,7 @@ impl Doctor {
             }
         }
         if self.probe {
-            let rival = || further_client(&url, self.server.options());
+            let rival = || further_client(&self.server.url()?, self.server.options());
             findings.extend(probe::probe(&client, &rival, ttl));
         } else if has_store {
             let measured = measure("a lock is inspected", || client.inspect(PROBE_LOCK).map(drop));

@@ -33,8 +33,8 @@ impl Machine {
         }
     }
 
-    /// Whether the program has a lease that it has not released.
+    /// Whether a lease is held, even one that the program has forgotten.
     pub(crate) fn has_leases(&self) -> bool {
-        self.leases.any_unreleased()
+        self.leases.any_held()
     }
 }

@@ -105,6 +105,7 @@ enum TlsMode {
 
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 struct RunningQuery {
     query: Query,
     host: Host,
