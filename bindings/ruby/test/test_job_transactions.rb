@@ -272,6 +272,13 @@ if ActiveRecord.respond_to?(:after_all_transactions_commit)
 
     def queued = Sidekiq::Queue.new.size
 
+    def test_the_test_adapter_in_place_of_sidekiq
+      adapter = ActiveJob::QueueAdapters::TestAdapter.new
+      @job.define_singleton_method(:queue_adapter) { adapter }
+      Row.transaction { 2.times { @job.perform_later } }
+      assert_equal 1, adapter.enqueued_jobs.size
+    end
+
     def test_a_job_of_sidekiq_itself
       job = Object.const_set(:PlainJob, Class.new.include(Sidekiq::Job))
       job.sidekiq_options(lock: :until_executed, client_class: Sidekiq::TransactionAwareClient)

@@ -339,10 +339,11 @@ def _on_newest_ruby(file: str, tests: str = "") -> Step:
 # The railtie's tests are left out: they need more gems with a part in C.
 _RUBY_FILES = "fencelock active_job advisory_locks advisory_rollout job_lock job_transactions"
 _RUBY_FILES += " measurements handover leases safety transactions rails_examples"
-_RUBY_FILES += " transaction_programs mistakes"
+_RUBY_FILES += " mistakes"
 _NEWEST_RUBY = [
     *(_on_newest_ruby(file) for file in (*_RUBY_FILES.split(), *RUBY_NEWER)),
-    # This test only waits for a TTL of 30 s.
+    # The excluded tests only wait for the core's timers of 20 and 30 s.
+    _on_newest_ruby("transaction_programs", "--exclude /has_a_default_timeout/"),
     _on_newest_ruby("sidekiq", "--exclude /crashed_worker/"),
 ]
 

@@ -19,11 +19,12 @@ module Fencelock
         def table?(job) = !OUTSIDE_DATABASE.include?(job.class.queue_adapter_name)
 
         # Whether Rails or Sidekiq holds the job back until the open transaction has committed.
-        def defers?(job) = (rails_defers?(job) || sidekiq_defers?(job)) && in_transaction?
+        def defers?(job) = in_transaction? && (rails_defers?(job) || sidekiq_defers?(job))
 
         # Whether the program has called `Sidekiq.transactional_push!`, which sets the option `client_class`.
         def sidekiq_defers?(job)
-          return false unless job.class.queue_adapter_name == "sidekiq"
+          # ActiveJob::TestHelper replaces the adapter, but not `queue_adapter_name`.
+          return false unless job.queue_adapter.class.name&.end_with?("SidekiqAdapter")
 
           SIDEKIQ_WRAPPERS.filter_map(&:safe_constantize).any? do |wrapper|
             ![nil, ::Sidekiq::Client].include?(wrapper.get_sidekiq_options["client_class"])
