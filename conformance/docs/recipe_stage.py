@@ -94,18 +94,9 @@ class Worker:
     def __init__(self, command: list[str], folder: str, url: str) -> None:
         self.events: queue.Queue[Event] = queue.Queue()
         # Node would spend a third of its start on extra certificates.
-        env = os.environ | {
-            "FENCELOCK_URL": url,
-            "REDIS_URL": url,
-            "NODE_EXTRA_CA_CERTS": "",
-        }
+        env = os.environ | {"FENCELOCK_URL": url, "REDIS_URL": url, "NODE_EXTRA_CA_CERTS": ""}
         self._process = subprocess.Popen(
-            command,
-            cwd=folder,
-            env=env,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            text=True,
+            command, cwd=folder, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         )
         self._reader = threading.Thread(target=self._read)
         self._reader.start()
@@ -141,9 +132,7 @@ class Worker:
 
 def first_to_report(workers: list[Worker]) -> list[Worker]:
     """Waits for an event, and returns the workers, beginning with the one that has it."""
-    wait_until(
-        lambda: any(one.events.qsize() for one in workers), "an event of any worker"
-    )
+    wait_until(lambda: any(one.events.qsize() for one in workers), "an event of any worker")
     return sorted(workers, key=lambda one: one.events.empty())
 
 
@@ -154,16 +143,12 @@ class Stage(contextlib.ExitStack):
     `files` are the recipes and the worker's program.
     """
 
-    def __init__(
-        self, url: str, runtime: str, files: dict[str, str], folder: Path
-    ) -> None:
+    def __init__(self, url: str, runtime: str, files: dict[str, str], folder: Path) -> None:
         super().__init__()
         self._url, self._files, self._folder = url, files, folder
         self._runtime, *self._modes = runtime.split("-")
         self.is_python = runtime != "node"
-        self.redis: Any = self.enter_context(
-            redis.Redis.from_url(url, decode_responses=True)
-        )
+        self.redis: Any = self.enter_context(redis.Redis.from_url(url, decode_responses=True))
         self.locks = self.enter_context(fencelock.connect(url))
         self.network = Network(url)
         self.callback(self.network.close)
@@ -193,11 +178,7 @@ class Stage(contextlib.ExitStack):
             for name, text in self._files.items()
         }
         write_files(Path(folder), files | {file: code})
-        command = (
-            [*PYTHON, "recipe_worker.py"]
-            if self.is_python
-            else [NODE, "recipe_worker.mjs"]
-        )
+        command = [*PYTHON, "recipe_worker.py"] if self.is_python else [NODE, "recipe_worker.mjs"]
         if self._runtime == "gevent":
             command[-1:-1] = ["-m", "gevent.monkey"]
         worker = Worker(
@@ -209,16 +190,10 @@ class Stage(contextlib.ExitStack):
         return worker
 
     def wait_for_waiters(self, lock: str, count: int) -> None:
-        wait_until(
-            lambda: self.locks.inspect(lock).waiters == count,
-            f"{count} waiters of {lock}",
-        )
+        wait_until(lambda: self.locks.inspect(lock).waiters == count, f"{count} waiters of {lock}")
 
     def wait_until_free(self, lock: str) -> None:
-        wait_until(
-            lambda: not self.locks.inspect(lock).holders,
-            f"the end of the lease of {lock}",
-        )
+        wait_until(lambda: not self.locks.inspect(lock).holders, f"the end of the lease of {lock}")
 
     def lose_unnoticed(self, lock: str) -> None:
         """Ends a lease without notifying its holder, so that only Redis can refuse a write."""

@@ -58,11 +58,7 @@ def ask_before_next_release() -> None:
 
 
 def to_argument(value: Any) -> Any:
-    return (
-        partial(ask, value[1:])
-        if isinstance(value, str) and value.startswith("@")
-        else value
-    )
+    return partial(ask, value[1:]) if isinstance(value, str) and value.startswith("@") else value
 
 
 def set_clock(seconds: float) -> None:
@@ -77,9 +73,7 @@ def transaction_if_asked() -> Iterator[None]:
     # Imported here, so that the other workers start sooner.
     import sqlalchemy
 
-    with sqlalchemy.create_engine(
-        "sqlite://", poolclass=sqlalchemy.NullPool
-    ).begin() as connection:
+    with sqlalchemy.create_engine("sqlite://", poolclass=sqlalchemy.NullPool).begin() as connection:
         connection.exec_driver_sql("CREATE TABLE entry (id)")
         yield
 
@@ -88,10 +82,7 @@ async def call_async(function: Any, *arguments: Any) -> object:
     """Awaits a function. Its callbacks run in the default executor, which waiters must not fill."""
     with transaction_if_asked():
         return await function(
-            *(
-                partial(asyncio.to_thread, one) if callable(one) else one
-                for one in arguments
-            )
+            *(partial(asyncio.to_thread, one) if callable(one) else one for one in arguments)
         )
 
 
@@ -108,9 +99,7 @@ def main(module: str) -> None:
         """Makes concurrent calls that end with a callback, and counts their results and errors."""
         calls: list[Any]
         if inspect.iscoroutinefunction(function := functions[name]):
-            calls = [
-                loop.create_task(call_async(function, *arguments)) for _ in range(count)
-            ]
+            calls = [loop.create_task(call_async(function, *arguments)) for _ in range(count)]
             loop.run_until_complete(asyncio.wait(calls))
         else:
             all_started = threading.Event()

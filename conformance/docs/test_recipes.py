@@ -24,9 +24,7 @@ CLAIMED = {
     f"recipes/{name}.py"
     for name in ["clients", "cache", "oauth", "idempotent", "entity", "migration"]
 } | {"recipes/clients_aio.py", "recipes/cache_aio.py"}
-NODE_RECIPES = {
-    file.name: file.read_text() for file in ROOT.glob("docs/examples/recipes/*.mts")
-}
+NODE_RECIPES = {file.name: file.read_text() for file in ROOT.glob("docs/examples/recipes/*.mts")}
 HERE = Path(__file__).parent
 LOST = ["raised", "LockLostError"]
 RETURNED = ["returned", None]
@@ -35,9 +33,7 @@ RETURNED = ["returned", None]
 @pytest.fixture(scope="session")
 def node_folder() -> Iterator[Path]:
     """The recipes, compiled with `strict`. They can import the package only below node/."""
-    with tempfile.TemporaryDirectory(
-        dir=ROOT / "node/build", prefix="recipes-"
-    ) as folder:
+    with tempfile.TemporaryDirectory(dir=ROOT / "node/build", prefix="recipes-") as folder:
         config = {
             "extends": "../../tsconfig.json",
             "compilerOptions": {"rootDir": ".", "outDir": "."},
@@ -50,12 +46,8 @@ def node_folder() -> Iterator[Path]:
 
 
 @pytest.fixture(params=["python", "node"])
-def stage(
-    request: pytest.FixtureRequest, redis_url: str, tmp_path: Path
-) -> Iterator[Stage]:
-    folder = (
-        request.getfixturevalue("node_folder") if request.param == "node" else tmp_path
-    )
+def stage(request: pytest.FixtureRequest, redis_url: str, tmp_path: Path) -> Iterator[Stage]:
+    folder = request.getfixturevalue("node_folder") if request.param == "node" else tmp_path
     programs = [*folder.glob("*.mjs"), *HERE.glob("recipe_worker.*")]
     files = marked("recipes/") | {path.name: path.read_text() for path in programs}
     with Stage(redis_url, request.param, files, folder) as stage:
@@ -68,9 +60,7 @@ def is_outage(event: Event) -> bool:
     return event in [["raised", name] for name in errors]
 
 
-def queue_up(
-    stage: Stage, workers: list[Worker], call: tuple[str, ...], lock: str
-) -> None:
+def queue_up(stage: Stage, workers: list[Worker], call: tuple[str, ...], lock: str) -> None:
     for worker in workers:
         worker.send(*call)
     stage.wait_for_waiters(lock, len(workers))
@@ -78,13 +68,7 @@ def queue_up(
 
 def test_python_recipes_pass_strict_mypy(tmp_path: Path) -> None:
     write_files(tmp_path, marked("recipes/"))
-    mypy = [
-        sys.executable,
-        "-m",
-        "mypy",
-        "--strict",
-        f"--cache-dir={TARGET / 'mypy-recipes'}",
-    ]
+    mypy = [sys.executable, "-m", "mypy", "--strict", f"--cache-dir={TARGET / 'mypy-recipes'}"]
     build([*mypy, "."], tmp_path)
 
 
@@ -95,9 +79,7 @@ def test_each_recipe_names_its_file() -> None:
 
 CACHED = ("cached", "price", "@compute")
 WAITERS = 1000
-also_in_asyncio = pytest.mark.parametrize(
-    "stage", ["python", "asyncio", "node"], indirect=True
-)
+also_in_asyncio = pytest.mark.parametrize("stage", ["python", "asyncio", "node"], indirect=True)
 also_in_transaction = pytest.mark.parametrize(
     "stage", ["python", "python-transaction", "node"], indirect=True
 )
@@ -108,9 +90,7 @@ also_in_transaction = pytest.mark.parametrize(
     [("python", 7), ("gevent", 7), ("asyncio", 7)],
     indirect=["stage"],
 )
-@pytest.mark.parametrize(
-    "holder_fails", [False, pytest.param(True, marks=pytest.mark.long)]
-)
+@pytest.mark.parametrize("holder_fails", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_cache_serves_many_waiters_in_one_process(
     stage: Stage, waiters_in_redis: int, holder_fails: bool
 ) -> None:
@@ -119,11 +99,7 @@ def test_cache_serves_many_waiters_in_one_process(
     stage.wait_for_waiters("fill:price", waiters_in_redis)
     if holder_fails:
         assert host.call("raise", "the database is down") == ["compute"]
-    outcomes = (
-        {"7": WAITERS, "the database is down": 1}
-        if holder_fails
-        else {"7": WAITERS + 1}
-    )
+    outcomes = {"7": WAITERS, "the database is down": 1} if holder_fails else {"7": WAITERS + 1}
     assert host.answer("7") == ["returned", outcomes]
 
 
@@ -143,9 +119,7 @@ def test_cache_waiters_get_the_value_together(stage: Stage) -> None:
     assert holder.call(*CACHED) == ["compute"]
     with ThreadPoolExecutor() as pool:
         # This reader is the first waiter, and keeps its lease: it would block exclusive waiters.
-        reading = pool.submit(
-            stage.locks.lock("fill:price", shared=True).acquire, HANG_LIMIT
-        )
+        reading = pool.submit(stage.locks.lock("fill:price", shared=True).acquire, HANG_LIMIT)
         stage.wait_for_waiters("fill:price", 1)
         for waiter in waiters:
             waiter.send(*CACHED)
@@ -198,20 +172,12 @@ ACCESS_TOKEN = ("access_token", "ada", "@refresh")
 
 def log_in(stage: Stage, refresh_token: str) -> None:
     """Stores tokens that need a refresh."""
-    tokens = {
-        "access_token": "expired",
-        "refresh_token": refresh_token,
-        "expires_at": 0,
-    }
+    tokens = {"access_token": "expired", "refresh_token": refresh_token, "expires_at": 0}
     stage.redis.set("oauth:ada", json.dumps(tokens))
 
 
 def issued(number: int, expires_in: int = 3600) -> dict[str, object]:
-    return {
-        "access_token": f"a{number}",
-        "refresh_token": f"r{number}",
-        "expires_in": expires_in,
-    }
+    return {"access_token": f"a{number}", "refresh_token": f"r{number}", "expires_in": expires_in}
 
 
 def stored_refresh_token(stage: Stage) -> object:
@@ -249,15 +215,11 @@ def test_oauth_token_is_refreshed_by_one_waiter_after_a_kill(stage: Stage) -> No
     assert second.answer(issued(2)) == third.next() == ["returned", "a2"]
     assert stored_refresh_token(stage) == "r2"
     with stage.locks.lock("refresh:ada"):
-        assert third.call(*ACCESS_TOKEN) == ["returned", "a2"], (
-            "a fresh token needs no lock"
-        )
+        assert third.call(*ACCESS_TOKEN) == ["returned", "a2"], "a fresh token needs no lock"
 
 
 @also_in_transaction
-def test_oauth_token_is_stored_after_a_loss_unless_it_was_replaced(
-    stage: Stage,
-) -> None:
+def test_oauth_token_is_stored_after_a_loss_unless_it_was_replaced(stage: Stage) -> None:
     log_in(stage, "r1")
     late, other = stage.start("oauth"), stage.start("oauth")
     assert late.call(*ACCESS_TOKEN) == ["refresh", "r1"]
@@ -284,10 +246,7 @@ def test_oauth_token_survives_sparse_and_failed_responses(stage: Stage) -> None:
     assert host.call(*ACCESS_TOKEN) == ["refresh", "r1"]
     assert host.answer({"access_token": None, "error": "slow_down"})[0] == "raised"
     assert host.call(*ACCESS_TOKEN) == ["refresh", "r1"]
-    assert host.answer({"access_token": "a3", "refresh_token": "r3"}) == [
-        "returned",
-        "a3",
-    ]
+    assert host.answer({"access_token": "a3", "refresh_token": "r3"}) == ["returned", "a3"]
     assert stored_refresh_token(stage) == "r3"
 
 
@@ -311,9 +270,7 @@ def test_oauth_token_outlasts_an_outage(stage: Stage) -> None:
     holder.send("return", issued(2))
     stage.network.restore()
     wait_until(
-        lambda: (
-            stage.redis.info("commandstats").get("cmdstat_eval", {}).get("failed_calls")
-        ),
+        lambda: stage.redis.info("commandstats").get("cmdstat_eval", {}).get("failed_calls"),
         "a failed try to store the tokens",
     )
     stage.redis.config_set("min-replicas-to-write", 0)
@@ -464,9 +421,7 @@ def test_migration_waits_through_an_outage_only_if_it_has_steps(stage: Stage) ->
     assert worker.call(*MIGRATE) == VERSION
     worker.send("return", 2)
     refusals = stage.network.refusals
-    wait_until(
-        lambda: stage.network.refusals >= refusals + 4, "more attempts to connect"
-    )
+    wait_until(lambda: stage.network.refusals >= refusals + 4, "more attempts to connect")
     stage.network.restore()
     assert worker.next() == VERSION
     assert worker.answer(2) == ["apply", 3]

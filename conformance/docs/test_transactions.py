@@ -148,9 +148,7 @@ def redis_of_module() -> Iterator[str]:
         yield url
 
 
-def run_program(
-    program: Statement, framework: str, url: str, database_url: str
-) -> None:
+def run_program(program: Statement, framework: str, url: str, database_url: str) -> None:
     with (
         fencelock.connect(url, response_timeout=HANG_LIMIT) as other,
         psycopg.connect(database_url, autocommit=True) as reader,
@@ -165,16 +163,10 @@ def run_program(
 @pytest.mark.parametrize("store", ["redis", "postgres"])
 @pytest.mark.parametrize("framework", FRAMEWORKS)
 @pytest.mark.parametrize(
-    "program",
-    [one for one in PROGRAMS if "slow" not in one.words],
-    ids=lambda one: one.words[0],
+    "program", [one for one in PROGRAMS if "slow" not in one.words], ids=lambda one: one.words[0]
 )
 def test_program(
-    program: Statement,
-    framework: str,
-    store: str,
-    redis_of_module: str,
-    database_url: str,
+    program: Statement, framework: str, store: str, redis_of_module: str, database_url: str
 ) -> None:
     url = redis_of_module if store == "redis" else database_url
     run_program(program, framework, url, database_url)
@@ -182,16 +174,10 @@ def test_program(
 
 def test_slow_programs(redis_of_module: str, database_url: str) -> None:
     """They run together, as each one awaits the default timeout."""
-    cases = [
-        (one, name) for one in PROGRAMS if "slow" in one.words for name in FRAMEWORKS
-    ]
+    cases = [(one, name) for one in PROGRAMS if "slow" in one.words for name in FRAMEWORKS]
     with ThreadPoolExecutor(len(cases)) as pool:
         ends = {
-            (one.words[0], name): pool.submit(
-                run_program, one, name, redis_of_module, database_url
-            )
+            (one.words[0], name): pool.submit(run_program, one, name, redis_of_module, database_url)
             for one, name in cases
         }
-    assert {
-        case: end.exception() for case, end in ends.items() if end.exception()
-    } == {}
+    assert {case: end.exception() for case, end in ends.items() if end.exception()} == {}

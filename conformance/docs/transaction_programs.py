@@ -41,16 +41,12 @@ class Statement:
 
 def read_programs() -> list[Statement]:
     bodies: list[list[Statement]] = [[]]
-    for line in (
-        (ROOT / "conformance/transactions/programs.txt").read_text().splitlines()
-    ):
+    for line in (ROOT / "conformance/transactions/programs.txt").read_text().splitlines():
         verb, *words = line.split() or ["#"]
         if verb == "}":
             bodies.pop()
         elif not verb.startswith("#"):
-            bodies[-1].append(
-                statement := Statement(verb, [one for one in words if one != "{"])
-            )
+            bodies[-1].append(statement := Statement(verb, [one for one in words if one != "{"]))
             if words[-1:] == ["{"]:
                 bodies.append(statement.body)
     return bodies[0]
@@ -108,9 +104,7 @@ class Run:
     reader: psycopg.Connection[Any]
     handle: Any = None
     id: str = field(default_factory=lambda: uuid.uuid4().hex)
-    leases: defaultdict[str, list[Any]] = field(
-        default_factory=lambda: defaultdict(list)
-    )
+    leases: defaultdict[str, list[Any]] = field(default_factory=lambda: defaultdict(list))
     counts: Counter[str] = field(default_factory=Counter)
 
     @property
@@ -120,9 +114,7 @@ class Run:
     def name(self, word: str) -> str:
         return f"{self.id}-{word}"
 
-    def function(
-        self, run: Callable[[], Coroutine[Any, Any, None]]
-    ) -> Callable[[], object]:
+    def function(self, run: Callable[[], Coroutine[Any, Any, None]]) -> Callable[[], object]:
         return run if self.framework.is_async else lambda: finish(run())
 
     async def start(self, program: Statement) -> None:
@@ -157,12 +149,8 @@ class Run:
 
     async def do_increment(self, _body: object) -> None:
         where = f"WHERE program = '{self.id}'"
-        value = await self.framework.execute(
-            self.handle, f"SELECT value FROM counter {where}"
-        )
-        await self.framework.execute(
-            self.handle, f"UPDATE counter SET value = {value + 1} {where}"
-        )
+        value = await self.framework.execute(self.handle, f"SELECT value FROM counter {where}")
+        await self.framework.execute(self.handle, f"UPDATE counter SET value = {value + 1} {where}")
 
     async def do_lock(self, body: list[Statement], word: str, *given: str) -> None:
         options: dict[str, Any] = {}
@@ -185,9 +173,7 @@ class Run:
         await result_of(self.client.locked(self.name(word))(self.function(work))())
 
     async def do_acquire(self, _body: object, word: str) -> None:
-        self.leases[word].append(
-            await result_of(self.client.lock(self.name(word)).acquire())
-        )
+        self.leases[word].append(await result_of(self.client.lock(self.name(word)).acquire()))
 
     async def do_release(self, _body: object, word: str) -> None:
         await result_of(self.leases[word][-1].release())
@@ -216,9 +202,7 @@ class Run:
         await result_of(self.client.every(self.name(word), 3600, self.job(body, word)))
 
     async def do_own_client(self, body: list[Statement]) -> None:
-        async with entered(
-            self.api.connect(self.url, response_timeout=HANG_LIMIT)
-        ) as client:
+        async with entered(self.api.connect(self.url, response_timeout=HANG_LIMIT)) as client:
             await replace(self, client=client).run(body)
 
     async def do_threads(self, body: list[Statement], count: str) -> None:
@@ -228,9 +212,7 @@ class Run:
             await asyncio.gather(*runs)
             return
         with ThreadPoolExecutor(len(runs)) as pool:
-            for end in [
-                pool.submit(contextvars.copy_context().run, finish, one) for one in runs
-            ]:
+            for end in [pool.submit(contextvars.copy_context().run, finish, one) for one in runs]:
                 end.result()
 
     async def do_raise(self, _body: object) -> None:
@@ -243,9 +225,7 @@ class Run:
         deadline = time.monotonic() + HANG_LIMIT
         while not self.is_free(word):
             assert time.monotonic() < deadline, f"{word} stays taken"
-            await result_of(
-                (asyncio.sleep if self.framework.is_async else time.sleep)(0.02)
-            )
+            await result_of((asyncio.sleep if self.framework.is_async else time.sleep)(0.02))
 
     async def do_fails(self, body: list[Statement], kind: str, *words: str) -> None:
         try:
@@ -256,9 +236,7 @@ class Run:
             raise AssertionError(f"the body has not raised {kind}")
         assert raised.kind == kind, raised
         for word in words:
-            assert (self.name(word[1:]) if word.startswith("@") else word) in str(
-                raised
-            )
+            assert (self.name(word[1:]) if word.startswith("@") else word) in str(raised)
 
     def is_free(self, word: str) -> bool:
         return not self.other.inspect(self.name(word)).holders
@@ -274,9 +252,7 @@ class Run:
         assert rows.rowcount == int(count)
 
     async def do_counter(self, _body: object, value: str) -> None:
-        rows = self.reader.execute(
-            "SELECT value FROM counter WHERE program = %s", [self.id]
-        )
+        rows = self.reader.execute("SELECT value FROM counter WHERE program = %s", [self.id])
         assert rows.fetchall() == [(int(value),)]
 
     async def do_fences(self, _body: object, word: str, count: str) -> None:
