@@ -195,7 +195,7 @@ private class Validity(private val since: Long, private val millis: Long) {
  * those of another process: holding the same name through another table doesn't let a thread reenter them.
  */
 public class Holds {
-    /** A thread's table ends with the thread. Its leases are then garbage-collected, and expire. */
+    /** A thread's table ends with the thread. Its leases are then garbage-collected: only a drop-in's expire. */
     private val tables = ThreadLocal<Table?>()
 
     private class Table : HashMap<Pair<Client, String>, ThreadHold>() {

@@ -31,8 +31,8 @@ import kotlin.time.Duration as KotlinDuration
  *
  * A lease that is released inside a transaction of Spring stays held until that ends: see [Lock.untilCommit].
  *
- * Release or close every lease. If a forgotten lease is garbage-collected, its renewal stops, a warning names the lock,
- * and the lock expires.
+ * Release or close every lease. A forgotten lease that is garbage-collected stays renewed until its client closes, and
+ * a warning names its lock.
  */
 public class Lease internal constructor(
     private val client: Client,
@@ -44,11 +44,12 @@ public class Lease internal constructor(
      * resource with each write, and have the resource reject a token that is smaller than one it has seen.
      */
     public val fence: Long,
+    isDropIn: Boolean = false,
 ) : AutoCloseable {
     /** The time that the acquire spent in the queue; zero if its first attempt got the lock. */
     public val waited: Duration = readWaited(handle)
 
-    private val state = LeaseState(handle)
+    private val state = LeaseState(client, handle, isDropIn)
     private val cleanable = cleaner.register(this, state)
     private val lossListeners = CopyOnWriteArrayList<(LockLostException) -> Unit>()
     private val isWatched = AtomicBoolean()
@@ -377,7 +378,7 @@ private fun readWaited(lease: Long): Duration =
     Duration.ofNanos(1000 * LongArray(1).also { Native.fencelock_lease_waited_us(lease, it, null) }[0])
 
 /** The part of a lease that the cleaner needs after the [Lease] was garbage-collected. [run] is the cleanup. */
-private class LeaseState(handle: Long) : Runnable {
+private class LeaseState(private val client: Client, handle: Long, private val isDropIn: Boolean) : Runnable {
     private val native = AtomicLong(handle)
 
     /** The native handle; 0 after a release. */
@@ -395,9 +396,14 @@ private class LeaseState(handle: Long) : Runnable {
 
     override fun run() {
         val forgotten = take()
-        if (forgotten != 0L) {
+        if (forgotten == 0L) return
+        // Another library's lock expires if its holder is gone. Under our own, the program may still be working.
+        if (isDropIn) {
             Native.fencelock_lease_abandon(forgotten, null)
-            Native.fencelock_lease_free(forgotten)
+        } else {
+            Native.fencelock_lease_forget(forgotten, null)
+            client.retainIfItHasLeases()
         }
+        Native.fencelock_lease_free(forgotten)
     }
 }

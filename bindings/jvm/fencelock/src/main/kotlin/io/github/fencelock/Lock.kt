@@ -423,7 +423,7 @@ public class Lock private constructor(
             pending.span?.failed(outcome.failure)
             throw outcome.failure.withCallerFrames()
         }
-        return Lease(client, name, outcome.lease, outcome.fence).also { pending.span?.acquired(it) }
+        return Lease(client, name, outcome.lease, outcome.fence, options.dropIn).also { pending.span?.acquired(it) }
     }
 
     private fun beginAcquire(timeout: Long, mayBlock: Boolean): PendingAcquire {

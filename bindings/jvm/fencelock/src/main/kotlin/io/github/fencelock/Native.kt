@@ -121,6 +121,8 @@ internal object Native {
 
     external fun fencelock_lease_abandon(lease: Long, error: LongArray?): Int
 
+    external fun fencelock_lease_forget(lease: Long, error: LongArray?): Int
+
     external fun fencelock_lease_abandon_for(lease: Long, keep: Long, error: LongArray): Int
 
     external fun fencelock_lease_owner_token(lease: Long, token: ByteArray, error: LongArray): Int

@@ -16,6 +16,8 @@ private val memoryBarrier = AtomicLong()
  * A `java.util.concurrent.locks.Lock` for all processes, from [Lock.reentrant]. It belongs to the thread that has
  * locked it. That thread may lock it again, through any object with the same client and name, and must unlock as often.
  *
+ * If a thread ends without unlocking, a renewed lock stays held until its client closes.
+ *
  * It is fair: [tryLock] does not overtake waiters. Each function that locks throws the errors of
  * [Lock.acquireBlocking], such as [UnavailableException].
  *

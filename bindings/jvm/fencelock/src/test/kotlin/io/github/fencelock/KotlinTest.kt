@@ -17,6 +17,7 @@ import org.junit.jupiter.api.Test
 import org.junit.jupiter.api.condition.EnabledForJreRange
 import org.junit.jupiter.api.condition.JRE
 import org.junit.jupiter.api.io.TempDir
+import java.lang.ref.WeakReference
 import java.net.InetAddress
 import java.net.ServerSocket
 import java.nio.file.Path
@@ -164,18 +165,17 @@ class KotlinTest {
     }
 
     @Test
-    fun `a forgotten lease expires`() = runBlocking {
-        suspend fun forget() = client.lock("a", ttl = 200.milliseconds).acquire().fence
-        val fence = forget()
-        val next = client.lock("a")
-        var lease = next.tryAcquire()
-        while (lease == null) {
-            System.gc()
-            delay(50)
-            lease = next.tryAcquire()
+    fun `a forgotten lease outlasts its TTL, also if its client is forgotten`() {
+        fun forget(): WeakReference<Lease> {
+            val own = Fencelock.connectBlocking("file:${folder.resolve("locks")}")
+            return WeakReference(own.lock("a", ttl = 3.seconds).acquireBlocking())
         }
-        assertTrue(lease.fence > fence)
-        lease.release()
+        val lease = forget()
+        while (lease.get() != null) System.gc()
+        repeat(5) {
+            System.gc()
+            assertThrows(AcquireTimeoutException::class.java) { runBlocking { client.lock("a").acquire(1.seconds) } }
+        }
     }
 
     @Test

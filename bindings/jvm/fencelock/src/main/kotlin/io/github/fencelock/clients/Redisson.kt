@@ -22,6 +22,10 @@ internal fun redissonServer(redis: Any, withPrefix: Boolean = true): RedisServer
     val parts = addresses.map { ADDRESS.matchEntire(it.toString())?.groups ?: refuse("an unknown kind of address") }
     val first = parts.firstOrNull() ?: refuse("a client without an address")
     val places = parts.map { it["place"]?.value.orEmpty() }
+    // A password with a slash would be taken for the host, which errors show.
+    if (places.any { '@' in it }) refuse("an address with a slash in its login", "write the slash as %2F")
+    val hasPrefix = withPrefix && !settings.hasDefault("getNameMapper")
+    places.forEach { checkHasNoOwnParameters(it, "Redisson's address", hasPrefix, "call Fencelock.connect(url)") }
     val login = first["login"]?.value?.let(::loginOf) ?: settings.login(places[0].substringBefore("/"))
     return RedisServer(
         hosts = places.map { it.substringBefore("/") }.map { hostAndPort(it.substringBeforeLast(":"), portOf(it)) },
@@ -54,7 +58,12 @@ private fun topologyOf(config: Any): Pair<Any, List<*>> {
 private fun portOf(place: String): Int = place.substringAfterLast(":").toIntOrNull() ?: 0
 
 private fun loginOf(text: String): Login {
-    val parts = text.split(":", limit = 2).map { URLDecoder.decode(it, Charsets.UTF_8) }
+    val parts = try {
+        text.split(":", limit = 2).map { URLDecoder.decode(it, Charsets.UTF_8) }
+    } catch (_: IllegalArgumentException) {
+        // The exception's message shows a part of the password.
+        refuse("an address with a stray % in its login", "write it as %25")
+    }
     return if (parts.size == 1) Login(null, parts[0]) else Login(parts[0], parts[1])
 }
 

@@ -278,6 +278,17 @@ class ConnectTest {
   }
 
   @Test
+  void refusesARedissonAddressWithOurParametersOrABrokenLogin() {
+    Map.of("redis://%s/0?prefix=eu:", "[prefix]", "redis://:12/secret@%s", "%2F", "redis://:%%secret@%s", "%25")
+        .forEach((address, advice) -> {
+          Config config = new Config();
+          config.useSingleServer().setAddress(address.formatted(plain.address()));
+          assertThatThrownBy(() -> Fencelock.connect(config)).isInstanceOf(InvalidArgumentException.class)
+              .hasMessageContaining(advice).hasMessageNotContaining("secret").hasNoCause();
+        });
+  }
+
+  @Test
   void readsSettingsFromRedisson() throws Exception {
     Config single =
         redisson(config -> config.useSingleServer().setAddress("redis://" + plain.address()).setDatabase(3));

@@ -167,6 +167,11 @@ class LockedTest {
       return CurrentLease.get().getName();
     }
 
+    @Locked("#{T(String).join(',', #items)}")
+    public String path(List<String> items) {
+      return CurrentLease.get().getName();
+    }
+
     @Locked("length-#{#text.length()}#{'#'}")
     public String name(String text) {
       return CurrentLease.get().getName();
@@ -317,22 +322,24 @@ class LockedTest {
           set, new LinkedHashSet<>(set), new HashMap<>(Map.of(1, 2, 3, 4)), new HashMap<>(Map.of(1, 2, 3, 4)).values(),
           List.of(set), Map.of("tags", set), Optional.of(set), new Filter(1, set), new Filter(1, new int[] {1}),
           new Object(), List.of(new Object()), new Date(0), new Timestamp(0), new Object[] {set}, new Labelled(),
-          new kotlin.Pair<>("a", set), new kotlin.Triple<>(1, 2, new Object()))) {
+          new kotlin.Pair<>("a", set), new kotlin.Triple<>(1, 2, new Object()),
+          List.of(2, 1), Set.of(1), EnumSet.allOf(DayOfWeek.class), new int[] {1, 2})) {
         assertThatThrownBy(() -> bean.alone(value), "%s", value).isInstanceOf(IllegalArgumentException.class)
             .hasMessageContaining("alone: #value prints a");
         assertThatThrownBy(() -> bean.joined(value), "%s", value).isInstanceOf(IllegalArgumentException.class)
             .hasMessageContaining("joined: 'a-' + #value prints a");
       }
       for (Object value : List.of(
-          7, UUID.randomUUID(), LocalDate.EPOCH, java.sql.Date.valueOf("2020-01-01"), Path.of("a"), List.of(2, 1),
-          Set.of(1), Map.of(1, 2), Collections.unmodifiableSet(new TreeSet<>(set)), new TreeMap<>(Map.of(1, 2, 3, 4)),
-          EnumSet.allOf(DayOfWeek.class), new Filter(1, List.of(2, 1)), new Filter(1, null), new Order(1, set),
+          7, UUID.randomUUID(), LocalDate.EPOCH, java.sql.Date.valueOf("2020-01-01"), Path.of("a"), Map.of(1, 2),
+          new Filter(1, Collections.unmodifiableSet(new TreeSet<>(set))), new TreeMap<>(Map.of(1, 2, 3, 4)),
+          new Filter(1, List.of(2, 1)), new Filter(1, null), new Order(1, set),
           new kotlin.Pair<>("a", 1))) {
         assertThat(bean.alone(value)).isEqualTo("a-" + value);
         Object plain = new SpelExpressionParser().parseExpression("'a-' + #root").getValue(value);
         assertThat(bean.joined(value)).isEqualTo(plain);
       }
-      assertThat(bean.joined(new int[] {1, 2})).isEqualTo("a-1,2");
+      assertThatThrownBy(() -> bean.alone(List.of(1, 2))).hasMessageContaining("lockAll");
+      assertThat(bean.path(List.of("a", "b"))).isEqualTo("a,b");
       assertThat(bean.joined(null)).isEqualTo("a-null");
     });
   }

@@ -25,6 +25,7 @@ import java.util.List;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.locks.Lock;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.LockProvider;
@@ -38,6 +39,7 @@ import org.redisson.Redisson;
 import org.redisson.api.RedissonClient;
 import org.redisson.config.Config;
 import org.springframework.dao.CannotAcquireLockException;
+import org.springframework.data.redis.RedisConnectionFailureException;
 import org.springframework.data.redis.connection.RedisConnection;
 import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
 import org.springframework.data.redis.core.StringRedisTemplate;
@@ -45,7 +47,10 @@ import org.springframework.integration.leader.Context;
 import org.springframework.integration.leader.DefaultCandidate;
 import org.springframework.integration.redis.util.RedisLockRegistry;
 import org.springframework.integration.support.leader.LockRegistryLeaderInitiator;
+import org.springframework.jdbc.datasource.DataSourceTransactionManager;
+import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.scheduling.concurrent.SimpleAsyncTaskScheduler;
+import org.springframework.transaction.support.TransactionTemplate;
 
 /** Tests the drop-ins together with the libraries that they replace, on one server. */
 class RolloutTest {
@@ -92,10 +97,55 @@ class RolloutTest {
     return new LockConfiguration(Instant.now(), "job", Duration.ofMinutes(5), Duration.ZERO);
   }
 
-  /** Awaits a refusal, as a check that is overdue refuses nothing. */
   private static void isRefused(Runnable lockAndUnlock) {
-    await().atMost(Redis.HANG_LIMIT).untilAsserted(() -> assertThatThrownBy(lockAndUnlock::run)
-        .hasMessageContaining("does not write its keys"));
+    assertThatThrownBy(lockAndUnlock::run).hasMessageContaining("does not write its keys");
+  }
+
+  @Test
+  void aCheckThatFailsOrIsSlowLetsNoLockPass() {
+    factory.setShareNativeConnection(false);
+    AtomicInteger calls = new AtomicInteger();
+    Lock lock = Version.registry(new StringRedisTemplate(factory) {
+      @Override
+      protected RedisConnection preProcessConnection(RedisConnection connection, boolean isExisting) {
+        int call = calls.incrementAndGet();
+        if (call <= 4) {
+          throw new RedisConnectionFailureException("the pool is exhausted");
+        }
+        if (call == 5) {
+          redis.cli("client", "pause", "3000", "write");
+        }
+        connection.select(3);
+        return super.preProcessConnection(connection, isExisting);
+      }
+    }).obtain("a");
+    for (int attempt = 0; attempt < 4; attempt++) {
+      assertThatThrownBy(lock::tryLock).isInstanceOf(CannotAcquireLockException.class).hasMessageContaining("pool");
+    }
+    isRefused(lock::tryLock);
+  }
+
+  @Test
+  void aClientThatMayNotWriteTheProbeLocksUntilItMoves() {
+    redis.cli("acl", "setuser", "default", "resetkeys", "~shop:a", "~{shop:a}*", "~shop:a:fl:[^p]*");
+    Lock lock = Version.registry(factory).obtain("a");
+    lock.lock();
+    lock.unlock();
+    factory.stop();
+    factory.getStandaloneConfiguration().setDatabase(3);
+    factory.start();
+    isRefused(lock::lock);
+  }
+
+  @Test
+  void aTemplateInATransactionIsChecked() {
+    StringRedisTemplate template = new StringRedisTemplate(factory);
+    template.setEnableTransactionSupport(true);
+    var provider = new FencelockLockProvider(template);
+    // A running factory stays in its database. Only an answered probe can show that, and let the job run.
+    factory.getStandaloneConfiguration().setDatabase(3);
+    new TransactionTemplate(new DataSourceTransactionManager(new DriverManagerDataSource("jdbc:h2:mem:")))
+        .executeWithoutResult(status -> provider.lock(jobOfFiveMinutes()).orElseThrow().unlock());
   }
 
   @Test

@@ -39,7 +39,6 @@ import net.javacrumbs.shedlock.core.LockProvider;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.api.io.TempDir;
 import org.postgresql.ds.PGSimpleDataSource;
 import org.springframework.aop.framework.ProxyFactory;
@@ -47,8 +46,6 @@ import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.boot.test.context.FilteredClassLoader;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
-import org.springframework.boot.test.system.CapturedOutput;
-import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.annotation.Bean;
 import org.springframework.core.env.SystemEnvironmentPropertySource;
 import org.springframework.core.io.ClassPathResource;
@@ -102,10 +99,15 @@ class StarterTest {
   }
 
   @Test
-  @ExtendWith({OutputCaptureExtension.class, CapturedLog.class})
-  void theParametersThatSpringDataDropsAreReported(CapturedOutput log) {
-    service.withPropertyValues("spring.data.redis.url=redis://" + redis.address() + "/0?prefix=eu:&min_replicas=1")
-        .run(context -> assertThat(log).contains("[prefix, min_replicas]"));
+  void theParametersThatSpringDataDropsAreRefused() {
+    String url = "spring.data.redis.url=redis://" + redis.address() + "/0?timeout=5s&db=0&prefix=eu:";
+    service.withPropertyValues(url + "&min_replicas=1").run(context -> assertThat(context).getFailure()
+        .hasStackTraceContaining("[prefix, min_replicas]").hasStackTraceContaining("set fencelock.url="));
+    service.withPropertyValues(url, "fencelock.prefix=eu:").run(context -> assertThat(context).hasNotFailed());
+    service.withPropertyValues(url, "fencelock.url=${spring.data.redis.url}").run(context -> {
+      context.getBean(LockRegistry.class).obtain("a").lock();
+      assertThat(redis.cli("exists", "eu:locks:a")).isEqualTo("1");
+    });
   }
 
   @Test

@@ -75,14 +75,15 @@ public @interface Locked {
    * <ul>
    *   <li>null, an unknown variable, or an expression that fails
    *   <li>an object that has no {@code toString} method of its own
-   *   <li>an unsorted set or map with several items
+   *   <li>a collection or an array, whose items need {@link io.github.fencelock.Client#lockAll}
+   *   <li>an unsorted map with several items
    *   <li>a {@code java.util.Date}, because its text depends on the host's time zone
    * </ul>
    *
-   * <p>fencelock also rejects these values inside a collection, inside a tuple such as a
-   * {@code Pair}, and in fields that {@code toString} prints as {@code name=value}. If your own
-   * code builds a string for the lock name, fencelock can't check the values that went into the
-   * string.
+   * <p>fencelock also checks the values inside a map, inside a tuple such as a {@code Pair}, and in
+   * fields that {@code toString} prints as {@code name=value}. There, a collection is accepted if it
+   * has a fixed order. If your own code builds a string for the lock name, fencelock can't check the
+   * values that went into the string.
    *
    * @return the template of the name
    */

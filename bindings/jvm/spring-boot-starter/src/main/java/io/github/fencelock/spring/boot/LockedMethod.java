@@ -128,7 +128,7 @@ final class LockedMethod {
         throw new IllegalArgumentException(this + ": " + part.getExpressionString()
             + " is null; check the argument");
       }
-      values.check(value);
+      values.checkPart(value);
       name.append(value);
     }
     return name.toString();

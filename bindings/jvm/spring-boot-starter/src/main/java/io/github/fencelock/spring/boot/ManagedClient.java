@@ -3,10 +3,10 @@ package io.github.fencelock.spring.boot;
 import io.github.fencelock.Client;
 import io.github.fencelock.ClientOptions;
 import io.github.fencelock.Fencelock;
+import io.github.fencelock.clients.OwnParametersKt;
 import java.security.KeyStore;
 import java.time.Duration;
 import java.util.List;
-import java.util.regex.Pattern;
 import javax.sql.DataSource;
 import org.springframework.beans.factory.DisposableBean;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
@@ -31,7 +31,9 @@ final class ManagedClient implements DisposableBean {
     Object server = serverOf(properties, beans, new DataSourceUrl(beans, environment));
     boolean hasUrl = server instanceof String;
     if (!hasUrl) {
-      warnOfParameters(environment.getProperty("spring.data.redis.url", ""));
+      OwnParametersKt.checkHasNoOwnParameters(environment.getProperty("spring.data.redis.url", ""),
+          "spring.data.redis.url", properties.prefix() != null,
+          "set fencelock.url=${spring.data.redis.url}, or remove them");
     }
     String bundle = properties.tls().bundle();
     if (bundle == null && !hasUrl && environment.getProperty("spring.data.redis.ssl.enabled", Boolean.class, true)) {
@@ -74,17 +76,6 @@ final class ManagedClient implements DisposableBean {
     }
     throw new IllegalStateException("fencelock has no server; set fencelock.url or FENCELOCK_URL, "
         + "set spring.datasource.url to a PostgreSQL, or add spring-boot-starter-data-redis");
-  }
-
-  /** Names the parameters that Spring Boot drops from a URL. Their values are not shown, as one may be a password. */
-  private static void warnOfParameters(String url) {
-    String query = url.replaceFirst("^[^?]*", "");
-    List<String> names = Pattern.compile("[?&]([\\w-]+)=").matcher(query).results().map(one -> one.group(1)).toList();
-    if (!names.isEmpty()) {
-      System.getLogger("io.github.fencelock").log(System.Logger.Level.WARNING,
-          "the parameters " + names + " of spring.data.redis.url have no effect on locks; if they are meant for "
-              + "fencelock, set fencelock.url");
-    }
   }
 
   private static ClientOptions optionsOf(FencelockProperties properties) {

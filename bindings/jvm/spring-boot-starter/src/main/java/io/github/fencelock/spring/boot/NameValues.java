@@ -3,7 +3,6 @@ package io.github.fencelock.spring.boot;
 import java.lang.reflect.Field;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
-import java.util.Arrays;
 import java.util.Calendar;
 import java.util.Collection;
 import java.util.Date;
@@ -34,8 +33,17 @@ final class NameValues {
     this.refuse = refuse;
   }
 
+  /** Checks a value that is a whole part of a name. */
+  void checkPart(Object value) {
+    if (value instanceof Collection || value.getClass().isArray()) {
+      refuse(value, "several items, but would get one lock that excludes none of theirs; call client.lockAll(names), "
+          + "or write #{T(String).join(',', #items)} if the items name one thing");
+    }
+    check(value);
+  }
+
   /** Checks a value that is printed by its {@code toString}. */
-  void check(Object value) {
+  private void check(Object value) {
     if (value == null || value instanceof CharSequence || value instanceof Number) {
       return;
     }
@@ -78,8 +86,7 @@ final class NameValues {
         if (value == null || target.getType() != String.class) {
           return standard.convertValue(value, source, target);
         }
-        // Spring joins the items of an array, and doesn't print the array's identity.
-        check(value.getClass().isArray() ? Arrays.asList(ObjectUtils.toObjectArray(value)) : value);
+        checkPart(value);
         return standard.canConvert(source, target) ? standard.convertValue(value, source, target) : value.toString();
       }
     };

@@ -9,6 +9,7 @@ import java.util.Objects;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.Lock;
+import org.springframework.core.NestedRuntimeException;
 import org.springframework.dao.CannotAcquireLockException;
 
 /**
@@ -141,7 +142,7 @@ class RegistryLock implements Lock {
         hasEntered = true;
       }
       return hasEntered;
-    } catch (FencelockException failed) {
+    } catch (FencelockException | NestedRuntimeException failed) {
       throw new CannotAcquireLockException("Failed to lock mutex at " + name + "; " + failed.getMessage(), failed);
     } finally {
       if (!hasEntered) {
