@@ -333,3 +333,16 @@ test("ioredis keeps its keyPrefix beside another library's option prefix", async
 });
 
 test("ioredis with readOnly locks on a primary", () => assertSeesLock(new Redis(server.url, { readOnly: true })));
+
+test("a mistyped URL or a connection string in ioredis is refused without its password", async () => {
+    for (const url of [
+        "redis:/user:hunter2@127.0.0.1:1",
+        "redis//:hunter2@127.0.0.1:1",
+        "postgres://127.0.0.1:1;Password=hunter2",
+    ]) {
+        await assert.rejects(
+            connect(new Redis(url, { lazyConnect: true }), { lazy: true }),
+            (error: Error) => error.name === "InvalidArgumentError" && !error.stack?.includes("hunter2"),
+        );
+    }
+});

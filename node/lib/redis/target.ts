@@ -41,6 +41,10 @@ function toUrl(
         .map(([name, value]) => `${name}=${encodeURIComponent(String(value))}`)
         .concat(hasPassword ? "_optional_password" : [])
         .join("&");
+    // ioredis takes a mistyped URL or a connection string for a path, which errors and logs would then show.
+    if (path && /:.*@|(password|pwd)\s*=/i.test(path)) {
+        refuseClient("has a mistyped URL as its socket's path", "write its URL as redis://user:password@host:6379/0");
+    }
     if (path && tls) {
         refuseClient("uses TLS on a Unix socket", "leave one of them out");
     }
