@@ -365,7 +365,8 @@ impl Inner {
         let outcomes = self.queue.borrow().as_ref().map(Completions::fetch).unwrap_or_default();
         let mut fetched = Fetched::default();
         for (id, outcome) in outcomes {
-            if !self.is_wanted(id) {
+            // A garbage-collected lease has left `leases`, but its signal may still have a listener.
+            if !self.is_wanted(id) && !matches!(outcome, Ok(Outcome::Ended(_))) {
                 continue;
             }
             let mut others = |failed, other| fetched.others.push((id, failed, other));
