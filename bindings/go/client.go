@@ -7,6 +7,7 @@ import (
 	"math"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
@@ -24,7 +25,8 @@ type Client struct {
 	engine engine.Client
 	module string
 	// login is nil without the option Credentials.
-	login *engine.Login
+	login    *engine.Login
+	isClosed atomic.Bool
 }
 
 // noCopy makes go vet report copies of a struct. Collecting one copy would free the handle that all copies share.
@@ -94,7 +96,10 @@ func (c *Client) Close() error {
 func (c *Client) closeWithin(grace time.Duration) error {
 	defer runtime.KeepAlive(c)
 	defer c.login.Cancel()
-	return c.engine.Close(grace)
+	err := c.engine.Close(grace)
+	c.isClosed.Store(true)
+	clientsOfForgottenLeases.Delete(c)
+	return err
 }
 
 // Shutdown closes the client gracefully. No new lock is acquired, and leases are renewed until they are unlocked.

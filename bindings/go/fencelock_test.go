@@ -11,6 +11,7 @@ import (
 	"sync"
 	"testing"
 	"time"
+	"weak"
 
 	"github.com/fencelock/fencelock/bindings/go/internal/testredis"
 )
@@ -275,7 +276,7 @@ func TestShutdownLetsWorkFinish(t *testing.T) {
 	expect(t, <-down, nil)
 }
 
-func TestACollectedLeaseExpiresAndAWarningNamesIt(t *testing.T) {
+func TestACollectedLeaseLastsUntilItsClientClosesAndAWarningNamesIt(t *testing.T) {
 	var mutex sync.Mutex
 	var log bytes.Buffer
 	SetLogger(slog.New(slog.NewTextHandler(writer(func(line []byte) (int, error) {
@@ -284,10 +285,18 @@ func TestACollectedLeaseExpiresAndAWarningNamesIt(t *testing.T) {
 		return log.Write(line)
 	}), nil)))
 	defer SetLogger(slog.Default())
-	client := connect(t)
+	url := storeURL(t)
+	client := connectTo(t, url)
 	// Keeping only the context must keep the lease alive.
 	kept := mustLock(t, client, "kept", TTL(time.Hour)).Context()
-	mustLock(t, client, "forgotten", TTL(4*time.Second))
+	// The program keeps no reference to the second client either.
+	forget := func() weak.Pointer[Client] {
+		own, err := Connect(t.Context(), url, ResponseTimeout(testredis.HangLimit))
+		expect(t, err, nil)
+		mustLock(t, own, "forgotten", TTL(4*time.Second))
+		return weak.Make(own)
+	}
+	own := forget()
 	isLogged := func(name string) bool {
 		mutex.Lock()
 		defer mutex.Unlock()
@@ -297,7 +306,16 @@ func TestACollectedLeaseExpiresAndAWarningNamesIt(t *testing.T) {
 		runtime.GC()
 		return isLogged("forgotten")
 	})
+	runtime.GC()
+	runtime.GC()
+	_, err := client.Lock(t.Context(), "forgotten", WaitAtMost(4500*time.Millisecond))
+	expect(t, err, ErrTimeout)
+	expect(t, own.Value().Close(), nil)
 	expect(t, mustLock(t, client, "forgotten", WaitAtMost(testredis.HangLimit)).Close(), nil)
+	testredis.Eventually(t, "the closed client is collected", func() bool {
+		runtime.GC()
+		return own.Value() == nil
+	})
 	expect(t, kept.Err(), nil)
 	if isLogged("kept") {
 		t.Fatal("a lease was collected although its context is in use")

@@ -28,6 +28,8 @@ type holdingState struct {
 	handle engine.Holding
 	// client keeps a lease's client alive. Collecting the client would release a lock on which the program may still rely.
 	client *Client
+	// isRenewed is true for a lease that is renewed in the background; false for a set.
+	isRenewed bool
 	// members are the leases of a set; nil for a lease.
 	members []*holdingState
 	// mutex guards the fields below.
@@ -40,17 +42,30 @@ type holdingState struct {
 	watchingSets []weak.Pointer[holding]
 }
 
-// forgetWhenCollected frees the engine's handle once the owner is garbage-collected.
+// clientsOfForgottenLeases has the open clients that renew a garbage-collected lease, as its keys. Collecting such a client
+// would close it, and so release a lock whose work may still be running.
+var clientsOfForgottenLeases sync.Map
+
+// forgetWhenCollected frees the engine's handle once the owner is garbage-collected. No context is cancelled then: one that
+// is in use keeps the owner alive.
 func (h *holding) forgetWhenCollected() {
-	name := h.name
 	runtime.AddCleanup(h, func(state *holdingState) {
-		state.handle.Forget()
-		state.mutex.Lock()
-		defer state.mutex.Unlock()
-		if state.contexts != nil {
-			state.contexts.end(fmt.Errorf("fencelock: the lease of lock %q was discarded without Unlock", name))
+		if state.isRenewed {
+			state.client.keepIfHeld(state.handle)
 		}
+		state.handle.Forget()
 	}, h.holdingState)
+}
+
+// keepIfHeld keeps the client from being garbage-collected before its close, if it holds this lease.
+func (c *Client) keepIfHeld(lease engine.Holding) {
+	if lease.IsHeld() {
+		clientsOfForgottenLeases.Store(c, nil)
+		// A close between the two lines above would otherwise leave the entry.
+		if c.isClosed.Load() {
+			clientsOfForgottenLeases.Delete(c)
+		}
+	}
 }
 
 // subject names the locks at the start of an error's message.

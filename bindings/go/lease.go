@@ -16,8 +16,8 @@ import (
 // A lease can be lost while it is in use, for example if the server is unreachable for longer than the [TTL]. Do the work
 // under [Lease.Context], which is cancelled then, and pass [Lease.Fence] to the resource to reject late writes.
 //
-// End every lease with [Lease.Unlock] or [Lease.Close]. If a forgotten lease is garbage-collected, its renewal stops, a
-// warning names the lock, and the lock expires. See [Lease.Context] for what keeps a lease from being collected.
+// End every lease with [Lease.Unlock] or [Lease.Close]. If a forgotten lease is garbage-collected, a warning names the
+// lock, and the lease is renewed until its client closes.
 type Lease struct {
 	_ noCopy
 	holding
@@ -28,9 +28,10 @@ type Lease struct {
 	lastSet atomic.Pointer[leaseSet]
 }
 
-func newLease(ctx context.Context, client *Client, name string, granted engine.Lease) *Lease {
-	state := &holdingState{handle: granted, client: client}
-	lease := &Lease{holding: holding{holdingState: state, name: name, values: context.WithoutCancel(ctx)}, engine: granted}
+func newLease(ctx context.Context, client *Client, lock *engine.Lock, granted engine.Lease) *Lease {
+	renew := lock.Option("renew")
+	state := &holdingState{handle: granted, client: client, isRenewed: renew.Name == "" || renew.Number != 0}
+	lease := &Lease{holding: holding{holdingState: state, name: lock.Name, values: context.WithoutCancel(ctx)}, engine: granted}
 	lease.forgetWhenCollected()
 	return lease
 }

@@ -18,7 +18,7 @@ import (
 // Its Err and Done methods read the clock, so they are correct even if the program is too busy to run a timer.
 //
 // The context keeps the lease from being garbage-collected. Once Done has been called, which deriving a context also
-// does, the lease is renewed until it is unlocked or lost, because a goroutine may hold nothing except that channel.
+// does, the lease is not collected before it is unlocked or lost, because a goroutine may hold nothing except that channel.
 func (l *Lease) Context() context.Context { return l.context() }
 
 func (h *holding) context() context.Context {

@@ -111,7 +111,4 @@ func TestALeaseIsKeptForItsDoneChannelUntilItEnds(t *testing.T) {
 	expect(t, leader.Value().Close(), nil)
 	<-ended
 	testredis.Eventually(t, "the released lease is collected", isCollected(leader))
-	// The discarded lease would block the next run of this test for an hour.
-	_, err := client.ForceRelease(t.Context(), "forgotten")
-	expect(t, err, nil)
 }

@@ -227,6 +227,4 @@ func TestOnlyAContextOfASetKeepsItsOtherLeasesAlive(t *testing.T) {
 	if kept.Value() == nil || isClosed(done) || !first.Held() {
 		t.Fatal("a lease that is in use was collected")
 	}
-	// The forgotten lock would stay taken for its TTL, and block a repetition of this test.
-	expect(t, onlyError(client.ForceRelease(t.Context(), "d")), nil)
 }

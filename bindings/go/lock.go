@@ -154,7 +154,7 @@ func (c *Client) acquireUntraced(ctx context.Context, limit time.Duration, locks
 	}
 	leases := make([]*Lease, len(locks))
 	for i := range locks {
-		leases[i] = newLease(ctx, c, locks[i].Name, granted[i])
+		leases[i] = newLease(ctx, c, &locks[i], granted[i])
 	}
 	return leases, nil
 }

@@ -195,37 +195,48 @@ test("the process exits although its server has died", async () => {
     await own.stop();
 });
 
-test("a garbage-collected lease is not released: it expires, with a warning", async () => {
+test("a garbage-collected lease is renewed with a warning, even if its client is unreachable too", async () => {
     const result = await run(
         server.url,
         `${CONNECT}
-        await client.lock("h", { ttl: ${RENEWED_TTL} }).acquire();
+        const forget = async () => void (await (await connect()).lock("h", { ttl: ${RENEWED_TTL} }).acquire());
         const warning = new Promise((told) => process.on("warning", told));
-        const ticking = setInterval(gc, 5);
+        await forget();
+        const ticking = setInterval(gc, 50);
         const { name, message } = await warning;
-        clearInterval(ticking);
         console.log(name, message);
-        console.log((await client.inspect("h")).holders.length > 0);
-        const lease = await client.lock("h").acquire();
-        await lease.release();`,
+        console.log(await client.lock("h").acquire({ timeout: ${RENEWED_TTL + 500} }).catch(({ name }) => name));
+        clearInterval(ticking);`,
         "--expose-gc",
         "--no-warnings",
     );
     assert.equal(result.code, 0, result.errors);
-    assert.match(result.output, /^FencelockWarning .*discarded.*"h".*\ntrue\n$/);
+    assert.match(result.output, /^FencelockWarning .*discarded.*"h".*\nAcquireTimeoutError\n$/);
 });
 
-test("a reachable signal keeps its lease from being garbage-collected", async () => {
+test("the signal of a garbage-collected lease aborts at the loss, and not before", async () => {
     const result = await run(
         server.url,
         `${CONNECT}
-        const { signal } = await client.lock("i", { ttl }).acquire();
-        for (let i = 0; i < 10; i++) { gc(); await new Promise((later) => setTimeout(later, 10)); }
-        console.log(signal.aborted, (await client.inspect("i")).holders.length > 0);`,
+        const ticking = setInterval(gc, 20);
+        const listen = async (name, options, told) => {
+            const { signal } = await client.lock(name, options).acquire();
+            signal.addEventListener("abort", ({ target }) => told(target.reason));
+        };
+        const lossOf = (name, options) => new Promise((told) => listen(name, options, told));
+        const warning = new Promise((told) => process.once("warning", told));
+        const refused = lossOf("i", { ttl });
+        await warning;
+        console.log(await Promise.race([refused, client.inspect("i").then(({ holders }) => holders.length)]));
+        await client.forceRelease("i");
+        for (const { name, lock, reason } of [await refused, await lossOf("j", { ttl: 1000, renew: false })]) {
+            console.log(name, lock, reason);
+        }
+        clearInterval(ticking);`,
         "--expose-gc",
     );
-    // A collected lease would cause a warning.
-    assert.deepEqual([result.code, result.output, result.errors], [0, "false true\n", ""]);
+    const expected = "1\nLockLostError i refused\nLockLostError j expired\n";
+    assert.deepEqual([result.code, result.output], [0, expected], result.errors);
 });
 
 test("a using whose body only waits for the loss keeps its lease from being garbage-collected", async () => {

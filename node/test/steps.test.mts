@@ -211,10 +211,11 @@ test("a failed nested acquire does not hide the lease of the enclosing function"
     }
 });
 
-test("a lease that no function can release any more expires", async () => {
+test("a lease that no function can release any more stays held, with a warning", async () => {
     const program = `import { DistributedLock, setLog } from "fencelock";
         import { setTimeout as pause } from "node:timers/promises";
-        setLog(({ message }) => console.log(message));
+        let warning;
+        setLog(({ message }) => (warning ??= message));
         const lock = new DistributedLock("p", { ttl: ${RENEWED_TTL}, timeout: 500 });
         const section = async () => {
             await lock.acquire();
@@ -227,17 +228,12 @@ test("a lease that no function can release any more expires", async () => {
         };
         const refused = await new Promise((resolve) => setTimeout(() => section().catch(resolve), 1));
         console.log(refused.name);
-        for (;;) {
-            gc();
-            try {
-                await new Promise((resolve, reject) => setTimeout(() => lock.acquire().then(resolve, reject), 1));
-                break;
-            } catch {}
-        }
-        console.log("free");`;
+        while (warning === undefined) await pause(1, gc());
+        console.log(warning);
+        const next = new DistributedLock("p", { timeout: ${RENEWED_TTL + 500} });
+        console.log(await next.acquire().catch((error) => error.name));`;
     const result = await run("memory:", program, "--expose-gc");
-    // The warning of the lapsed lease may come before or after the next grant.
-    assert.match(result.output, /^NotHeldError\n.*discarded.*\nfree\n(lease lost\n)?$/s, result.errors);
+    assert.match(result.output, /^NotHeldError\n.*discarded.*\nAcquireTimeoutError\n$/s, result.errors);
 });
 
 test("a holder may start the next acquire before it releases", async () => {

@@ -137,6 +137,8 @@ export function resolveUrl(url: string | undefined): string {
 
 /** Keeps each client's credentials function alive for as long as the client. */
 const credentialsOfClients = new WeakMap<Client, CredentialsFunction>();
+/** The open clients that hold a garbage-collected lease. Collecting such a client would close it, and so release the lock. */
+const clientsOfForgottenLeases = new Set<Client>();
 
 /**
  * A connection to one server, and the source of {@link Lock}s. Create it with {@link connect}.
@@ -192,6 +194,11 @@ export class Client implements AsyncDisposable {
     /** How the backend stores an exclusive lock with a fixed expiry. @internal */
     get expirySupport(): Native["expirySupport"] {
         return this.#native.expirySupport;
+    }
+
+    /** Keeps this client from being garbage-collected before its close. @internal */
+    keepUntilClosed(): void {
+        clientsOfForgottenLeases.add(this);
     }
 
     /** Connects a lazy client. @internal */
@@ -524,6 +531,7 @@ export class Client implements AsyncDisposable {
     async close(options: CloseOptions = {}): Promise<void> {
         checkClose(options);
         await outcome(this.#native.beginClose(options.grace ?? 0));
+        clientsOfForgottenLeases.delete(this);
     }
 
     /** Closes the client at the end of an `await using` scope. */

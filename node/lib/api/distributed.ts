@@ -105,8 +105,8 @@ const HINTS = { acquireTimeout: "give timeout for how many ms to wait", lockTime
  * | in the function that called `acquire()` | fails. Within one TTL of that failure, fencelock stops renewing the lease, and aborts the lease's `signal`. The lock then expires within one more TTL |
  *
  * **If you forget to call `release()`**, fencelock logs a warning. The warning appears at a garbage collection, after every
- * function that could release the lock has ended. An unreleased lease is renewed until the `DistributedLock` is
- * garbage-collected, and then expires.
+ * function that could release the lock has ended. An unreleased lease is renewed until the process ends, or the client that you
+ * have given is closed.
  *
  * @example
  * ```ts
@@ -370,7 +370,7 @@ export class DistributedLock {
                 own.run.unpairedFailures = Math.max(own.run.unpairedFailures - 1, 0);
                 const first = own.outer?.lease;
                 if (first && own.outer === this.#holdingStep) {
-                    // Drop this reference, so that the lease can be garbage-collected once no function can release it.
+                    // Drop this reference, so that the lease is garbage-collected, with a warning, once no function can release it.
                     this.#holdingStep = undefined;
                     if (own.isNested) {
                         expireUnlessReleased(first);

@@ -6,6 +6,7 @@ import { quoted } from "../base/text.js";
 import { flushIfEnding } from "../engine/last-releases.js";
 import { outcome, port, unwatch, watch } from "../engine/port.js";
 import { type LossMessage, lossChannel } from "./diagnostics.js";
+import { collected, type Remains, reportLossOfForgotten } from "./forgotten.js";
 import type { Lock } from "./lock.js";
 import { checkDetach, type DetachOptions } from "./options.js";
 import { redlockLeftovers } from "./redlock-leftovers.js";
@@ -15,15 +16,6 @@ export const RELEASE_TIMEOUT_MS = 1000;
 
 /** How many numbers `takeOthers` returns for each lease. */
 const NUMBERS_PER_LEASE = 3;
-
-/** Keeps a lease from being garbage-collected while its signal is reachable, as the program still relies on the lease. */
-const leasesBySignal = new WeakMap<AbortSignal, Lease>();
-
-/** Discards leases that were garbage-collected before their release. */
-const collected = new FinalizationRegistry((number: number) => {
-    unwatch(number);
-    port.discard(number);
-});
 
 /**
  * A held lock, from its grant until it is released or lost. {@link Lock.acquire} returns it.
@@ -36,7 +28,7 @@ const collected = new FinalizationRegistry((number: number) => {
  * between its steps.
  *
  * End a lease with {@link release}, or declare it with `await using`. A lease that is garbage-collected while held is *not* released:
- * its renewal stops, a warning names the lock, and the lease expires at its deadline.
+ * a warning names the lock, and the lease is renewed until its client closes.
  *
  * @example
  * ```ts
@@ -72,6 +64,7 @@ export class Lease implements AsyncDisposable {
 
     /** The lease's number in the engine, which may be reused after the release. */
     readonly #number: number;
+    readonly #remains: Remains;
     #isReleased = false;
     /** Whether `giveUp` has ended the lease. The engine does not know about that loss. */
     #isGivenUp = false;
@@ -89,7 +82,8 @@ export class Lease implements AsyncDisposable {
         this.name = lock.name;
         this.fence = fence;
         this.waited = waited;
-        collected.register(this, number, this);
+        this.#remains = { number, lock, controller: undefined, kept: undefined };
+        collected.register(this, this.#remains, this);
         if (lossChannel?.hasSubscribers) {
             this.#mustPublishLoss = true;
             this.#watchForLoss();
@@ -224,7 +218,7 @@ export class Lease implements AsyncDisposable {
     get signal(): AbortSignal {
         if (this.#controller === undefined) {
             this.#controller = new AbortController();
-            leasesBySignal.set(this.#controller.signal, this);
+            this.#remains.controller = this.#controller;
             this.#watchForLoss();
         }
         // A blocked event loop may not have delivered the loss yet.
@@ -247,11 +241,15 @@ export class Lease implements AsyncDisposable {
         if (this.#isReleased) {
             return;
         }
-        // The watch must not keep a lease alive that the program has dropped.
+        // The watch must not keep a renewed lease alive that the program has dropped.
         const weakLease = new WeakRef(this);
-        watch(this.#number, () => {
+        const remains = this.#remains;
+        remains.kept = this.lock.isRenewed ? undefined : this;
+        watch(this.#number, (reason) => {
             const lease = weakLease.deref();
-            if (lease !== undefined) {
+            if (lease === undefined) {
+                reportLossOfForgotten(remains, reason);
+            } else {
                 lease.#reportLoss();
             }
         });
@@ -262,6 +260,8 @@ export class Lease implements AsyncDisposable {
             this.#loss = this.#errorIfNotHeld() ?? undefined;
         }
         if (this.#loss !== undefined) {
+            this.#remains.controller = undefined;
+            this.#remains.kept = undefined;
             this.#onLost?.(this.#loss);
             this.#controller?.abort(this.#loss);
             this.#publishLoss(this.#loss);

@@ -74,6 +74,8 @@ export class Lock {
     readonly #native: Native;
     /** The name to pass to a handle that may be shared. */
     #nameForHandle: string | undefined;
+    /** @internal */
+    readonly isRenewed: boolean;
     /** Whether a lease lasts until its release: it is renewed, and has no `maxHold`. Only then can a body wait for itself. @internal */
     readonly lastsUntilRelease: boolean;
     /** @internal */
@@ -97,6 +99,7 @@ export class Lock {
         this.#native = handle;
         this.name = name;
         this.client = client;
+        this.isRenewed = renew;
         this.lastsUntilRelease = renew && maxHold === undefined;
         this.allowsSeveralHolders = shared || slots !== undefined;
         this.lingers = options.linger !== undefined;
@@ -147,7 +150,7 @@ export class Lock {
      * Acquires the lock, and waits in the queue if it is taken.
      *
      * @param options The timeout (ms; default no limit), and a signal that cancels the wait.
-     * @returns The lease. Keep it: a discarded lease is not renewed, and expires.
+     * @returns The lease. Release it: a discarded lease stays held until the client closes.
      * @throws {AcquireTimeoutError} The timeout passed while another client held the lock.
      * @throws {WouldDeadlockError} The body of a {@link using} that holds the lock awaits this call, which would wait for itself.
      * @throws {UnavailableError} The server was unreachable or could not serve requests until the timeout, or for 30 s without one.

@@ -6,7 +6,7 @@
 
 import { native } from "#binary";
 import { onAbort, reasonOf } from "../base/abort.js";
-import { toError } from "../base/error.js";
+import { type LossReason, toError } from "../base/error.js";
 import type { CredentialsRequest, Failure, Port, RecordParts } from "../native.js";
 import { respondWithCredentials } from "./credentials.js";
 import { endAtExit } from "./exit.js";
@@ -122,9 +122,9 @@ export function abort(number: number, error: Error): void {
 }
 
 /** Calls a function when a lease is lost, unless `unwatch` is called before. @internal */
-export function watch(lease: number, lost: () => void): void {
+export function watch(lease: number, lost: (reason: LossReason) => void): void {
     // Leases and operations never share a number.
-    receivers.set(lease, { resolve: lost });
+    receivers.set(lease, { resolve: lost as (value: unknown) => void });
     port.watch(lease);
 }
 

@@ -73,6 +73,7 @@ export interface Exports {
     renew(lease: number, call: number, now: number): void;
     mark_done(lease: number, call: number, now: number): void;
     discard(lease: number, now: number): void;
+    forget(lease: number, now: number): void;
     detach(lease: number, call: number, keep: number, now: number): number;
     detached_name(length: number): number;
     confirm(lease: number, now: number): void;

@@ -69,6 +69,8 @@ interface LeaseEntry {
     /** Set on the first lease of an acquire across clients: that acquire. */
     group?: Resumable;
     isWatched: boolean;
+    /** Whether the lease was garbage-collected, so that only its watch needs this record. */
+    isForgotten?: boolean;
 }
 
 export class Port implements Native.Port, SessionListener {
@@ -199,8 +201,12 @@ export class Port implements Native.Port, SessionListener {
         const { kind, of, number, detail, payload } = event;
         if (kind === Kind.LOST) {
             const lease = session.leases.get(of);
-            if (lease !== undefined && this.#leases.get(lease)?.isWatched) {
+            const held = this.#leases.get(lease ?? 0);
+            if (lease !== undefined && held?.isWatched) {
                 this.#outcomes.add(lease, false, lossName(detail));
+                if (held.isForgotten) {
+                    this.#removeLease(lease);
+                }
             }
             return;
         }
@@ -232,7 +238,7 @@ export class Port implements Native.Port, SessionListener {
         } else if (operation.result !== undefined) {
             this.#outcomes.add(of, false, operation.result(event));
         } else {
-            this.#forgetLease(operation.releases ?? 0);
+            this.#removeLease(operation.releases ?? 0);
             if (operation.closes) {
                 this.#sessions.delete(session);
                 session.forget();
@@ -257,7 +263,7 @@ export class Port implements Native.Port, SessionListener {
         return this.addLease(session, lease);
     }
 
-    #forgetLease(number: number): void {
+    #removeLease(number: number): void {
         const held = this.#leases.get(number);
         if (held !== undefined) {
             this.#leases.delete(number);
@@ -291,7 +297,7 @@ export class Port implements Native.Port, SessionListener {
         if (held?.acquire === undefined) {
             return held?.group?.resume() ?? this.reject(Port.released(""));
         }
-        this.#forgetLease(lease);
+        this.#removeLease(lease);
         const operation = { ...held.acquire, session: held.session };
         return this.begin(operation, (wasm, number, now) => wasm.resume(held.lease, number, now));
     }
@@ -409,7 +415,7 @@ export class Port implements Native.Port, SessionListener {
             this.#takePending(number);
             return text;
         }
-        this.#forgetLease(lease);
+        this.#removeLease(lease);
         return number;
     }
 
@@ -429,15 +435,25 @@ export class Port implements Native.Port, SessionListener {
             hasEnded = wasm[method](held.lease, now) === 1;
         }, method === "leave");
         if (hasEnded) {
-            this.#forgetLease(lease);
+            this.#removeLease(lease);
         }
         return hasEnded;
     }
 
     discard(lease: number): void {
         const held = this.#leases.get(lease);
-        this.#forgetLease(lease);
+        this.#removeLease(lease);
         held?.session.begin((wasm, now) => wasm.discard(held.lease, now), false);
+    }
+
+    forget(lease: number): void {
+        const held = this.#leases.get(lease);
+        if (held?.isWatched && this.isHeld(lease)) {
+            held.isForgotten = true;
+        } else {
+            this.#removeLease(lease);
+        }
+        held?.session.begin((wasm, now) => wasm.forget(held.lease, now), false);
     }
 
     // Sets of leases.
@@ -512,7 +528,7 @@ export class Port implements Native.Port, SessionListener {
         held.release(this, endsScope, limit ?? FOREVER, (failure) => {
             if (failure === null) {
                 this.forgetSet(set);
-                held.leases.forEach((lease) => void this.#forgetLease(lease));
+                held.leases.forEach((lease) => void this.#removeLease(lease));
             }
             this.finishGroup(number, failure ?? undefined);
         });

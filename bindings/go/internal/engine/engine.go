@@ -117,7 +117,7 @@ type Holding interface {
 	Watch(onLoss func(error))
 	// Unwatch removes the function that Watch registered.
 	Unwatch()
-	// Forget frees a lease that is no longer referenced. If it is still held, its lock is left to expire.
+	// Forget frees a lease that is no longer referenced. A renewed one stays held until its client closes.
 	Forget()
 }
 

@@ -125,6 +125,7 @@ func (l *lease) OwnerToken() string {
 func (l *lease) Abandon() { C.fencelock_lease_abandon(l.native, nil) }
 
 func (l *lease) Forget() {
-	l.Abandon()
+	l.Unwatch()
+	C.fencelock_lease_forget(l.native, nil)
 	C.fencelock_lease_free(l.native)
 }

@@ -301,14 +301,21 @@ func (l *lease) OwnerToken() string {
 	return query(s, "", func(float64) string { return string(s.readRecord(s.module.Xowner_token(l.number)).text) })
 }
 
-func (l *lease) Abandon() { l.Forget() }
+func (l *lease) Abandon() {
+	l.drop(func(now float64) { l.session.module.Xdiscard(l.number, now) })
+}
 
 func (l *lease) Forget() {
+	l.drop(func(now float64) { l.session.module.Xforget(l.number, now) })
+}
+
+// drop gives up the lease's number by this call of the module, unless the module has dropped it before.
+func (l *lease) drop(call func(now float64)) {
 	if l.isReleased.Swap(true) {
 		return
 	}
 	l.session.run(func(now float64) {
 		delete(l.session.lossCallbacks, uint32(l.number))
-		l.session.module.Xdiscard(l.number, now)
+		call(now)
 	})
 }

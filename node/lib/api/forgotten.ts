@@ -1,0 +1,40 @@
+/** Handles a lease that is garbage-collected before its release. Its work may still be running, so the engine keeps it. */
+
+import { LockLostError, type LossReason } from "../base/error.js";
+import { quoted } from "../base/text.js";
+import { port, unwatch } from "../engine/port.js";
+import type { Lock } from "./lock.js";
+
+/** The parts of a lease that outlast its object. @internal */
+export interface Remains {
+    /** The lease's number in the engine. */
+    readonly number: number;
+    readonly lock: Lock;
+    /** The controller of the lease's signal, until the loss. The program may have nothing but a listener on that signal. */
+    controller: AbortController | undefined;
+    /** A watched lease without renewal, until its loss. The engine reports no expiry of a lease that it has forgotten. */
+    kept: object | undefined;
+}
+
+/** Has each lease until its release. @internal */
+export const collected = new FinalizationRegistry((remains: Remains) => {
+    const { number, lock } = remains;
+    const reason = port.lostReason(number);
+    if (reason) {
+        reportLossOfForgotten(remains, reason as LossReason);
+    } else if (lock.isRenewed) {
+        lock.client.keepUntilClosed();
+    }
+    if (remains.controller === undefined) {
+        unwatch(number);
+    }
+    port.forget(number);
+});
+
+/** Aborts the signal of a lease that was garbage-collected. @internal */
+export function reportLossOfForgotten(remains: Remains, reason: LossReason): void {
+    const { controller, lock } = remains;
+    const message = `lock ${quoted(lock.name)}: the lease was lost (${reason}); stop its work`;
+    remains.controller = undefined;
+    controller?.abort(new LockLostError(message, { lock: lock.name, reason }));
+}
