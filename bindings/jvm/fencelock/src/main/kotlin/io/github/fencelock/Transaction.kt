@@ -12,9 +12,6 @@ import java.util.concurrent.TimeUnit.SECONDS
 import java.util.concurrent.atomic.AtomicBoolean
 import java.util.concurrent.atomic.AtomicInteger
 
-/** The most leases that the C library joins to a set. */
-private const val MAX_SET_SIZE = 10_000
-
 /**
  * The leases and jobs that one database transaction keeps. The core has the rules, and [SpringTransaction] reports the
  * events. Any thread may call [end], as a JTA transaction that times out ends on another thread.
@@ -63,7 +60,8 @@ internal class Transaction {
         if (!unended.remove(this)) return
         jobs.forEach { if (isCommitted) loggingFailure("record a job as done", it::commit) else it.undo() }
         val free = endTransaction(number).mapNotNull(leases::get).filter { it.handle != 0L }
-        for (set in free.groupBy(Lease::events).values.flatMap { it.chunked(MAX_SET_SIZE) }) {
+        // Each client gets a set of its own, as one that is closed reports no events.
+        for (set in free.groupBy(Lease::events).values) {
             // A single release is faster on the thread's own connection.
             loggingFailure("release a lock") { set.singleOrNull()?.releaseNow() ?: Leases(set).releaseNow() }
         }

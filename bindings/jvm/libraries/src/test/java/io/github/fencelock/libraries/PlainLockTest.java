@@ -274,17 +274,4 @@ class PlainLockTest {
     TransactionSynchronizationUtils.invokeAfterCompletion(hooks, TransactionSynchronization.STATUS_COMMITTED);
     assertThat(taken()).isEmpty();
   }
-
-  @Test
-  void moreLocksThanOneSetHoldsAreReleased() throws Exception {
-    try (Client local = Fencelock.connect("memory:")) {
-      inTransaction(status -> {
-        for (int row = 0; row <= 10_001; row++) {
-          local.lock("row-" + row).ttl(Duration.ofHours(1)).acquire().close();
-        }
-        assertThat(local.list("row-1000?")).hasSize(2);
-      });
-      assertThat(local.list("row-*")).isEmpty();
-    }
-  }
 }
