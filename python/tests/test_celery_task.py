@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import inspect
 import socket
 import sys
 import threading
+import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -43,12 +45,24 @@ def define(app: Any, run: Any = None, base: Any = LockedTask, **options: Any) ->
     return app.task(base=base, bind=True, shared=False, lazy=False, **options)(send)
 
 
-def deliver(task: Any, *args: object, id: str = "id-1", retries: int = 0) -> list[Any]:
-    """Runs a task as a worker does. Returns the headers of the messages that it queued."""
-    request = {"id": id, "retries": retries, "args": args, "kwargs": {}, "called_directly": False}
-    build_tracer(task.name, task, app=task.app)(id, args, {}, request)
+def deliver(
+    task: Any, *args: object, id: str = "id-1", retries: int = 0, message: Any = None
+) -> list[Any]:
+    """Runs a task as a worker does. Returns the headers of the messages that it queued.
+
+    `message` is one of those, to deliver it in turn.
+    """
+    request = {"id": id, "retries": retries, "called_directly": False}
+    request |= (message or {}) | {"args": args, "kwargs": {}}
+    build_tracer(task.name, task, app=task.app)(request["id"], args, {}, request)
     with task.app.connection() as broker, broker.SimpleQueue(task.app.main, no_ack=True) as queue:
         return [queue.get_nowait().headers for _ in range(queue.qsize())]
+
+
+def in_thread(call: Any, *args: object, **options: object) -> Any:
+    """Makes a call as another worker would, outside the running task."""
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(call, *args, **options).result()
 
 
 def test_the_arguments_choose_the_lock(app: Any) -> None:
@@ -67,9 +81,26 @@ def test_the_arguments_choose_the_lock(app: Any) -> None:
     assert name(define(app, name="named", lock_name="customer-{customer}"), 1) == "customer-1"
 
 
+def test_an_id_and_its_text_name_one_lock(app: Any) -> None:
+    task, key = define(app, name="send"), uuid.uuid4()
+
+    def name(value: object) -> str:
+        return str(task.lock_for([value], {}).name)
+
+    for id in (key, 17, -1, 0):
+        assert name(id) == name(str(id))
+        assert name({"ids": [id]}) == name({"ids": (str(id),)})
+    assert len({name(value) for value in (7, "007", "7.0", " 7", 7.5, 1, True, "True")}) == 8
+    # Integers and the texts of UUIDs are the common forms, and are hashed as they are.
+    for value, text in ((17, "17"), (str(key), f'"{key}"')):
+        digest = hashlib.sha256(f'{{"customer": {text}, "urgent": false}}'.encode())
+        assert name(value) == f"send:{digest.hexdigest()[:32]}"
+
+
 @pytest.mark.parametrize(
     "options",
     [
+        {"lock_name": ["a", "b"]},
         {"unique_on": ["custmer"]},
         {"when_locked": "ignore"},
         {"lock_countdown": -1},
@@ -95,9 +126,131 @@ def test_a_call_without_a_lock_name_or_server_fails_with_advice(
         define(app, name="send")(1)
 
 
-def test_a_duplicate_is_skipped(app: Any, client: fencelock.Client) -> None:
+class OwnLock(LockedTask):
+    def lock_for(self, args: object, kwargs: object) -> fencelock.Lock:
+        assert self.lock_client is not None
+        return self.lock_client.lock("a")
+
+
+@pytest.mark.parametrize(
+    "options", [{"lock_name": "a"}, {"unique_on": "customer"}, {"base": OwnLock}], ids=str
+)
+def test_only_the_same_task_with_equal_arguments_is_skipped(
+    app: Any, client: fencelock.Client, options: dict[str, Any]
+) -> None:
+    def send_others(task: Any) -> None:
+        queued.extend(
+            len(in_thread(deliver, task, *args, id="id-2")) for args in ([1], ["1"], [1, True])
+        )
+        other = define(app, name="other", lock_name=task.lease.name)
+        queued.append(len(in_thread(deliver, other, 1, id="id-3")))
+        queued.append(in_thread(task, 1))
+        queued.append(type(in_thread(task.apply, [1, True]).result))
+
+    queued: list[object] = []
+    deliver(define(app, send_others, lock_client=client, lock_timeout=0, **options), 1)
+    assert queued == [0, 0, 1, 1, None, fencelock.AcquireTimeoutError]
+
+
+def test_a_task_is_retried_behind_another_program(app: Any, client: fencelock.Client) -> None:
+    with client.lock("a"):
+        assert len(deliver(define(app, lock_name="a"), 1)) == 1
+
+
+def test_arguments_without_json_are_compared_by_their_pickle(app: Any) -> None:
+    def send_others(task: Any) -> None:
+        queued.extend(len(in_thread(deliver, task, {one}, id="id-2")) for one in (1, 2))
+
+    queued: list[int] = []
+    deliver(define(app, send_others, lock_name="a", serializer="pickle"), {1})
+    assert queued == [0, 1]
+
+
+@pytest.mark.parametrize("when", [None, "skip", "retry"])
+@pytest.mark.parametrize("failures", [0, 1, 2])
+def test_redelivered_copies_run_until_one_run_succeeds(
+    app: Any, when: str | None, failures: int
+) -> None:
+    def work(task: Any) -> None:
+        runs.append(task.request.id)
+        if len(runs) == 1:
+            for _ in range(3):
+                (again,) = in_thread(deliver, task, 1)
+                copies.extend(in_thread(deliver, task, 1, message=again))
+        if len(runs) <= failures:
+            raise ValueError
+
+    runs: list[str] = []
+    copies: list[Any] = []
+    task = define(app, work, when_locked=when)
+    with mock.patch.object(type(task.backend), "store_result") as store:
+        deliver(task, 1)
+        assert [deliver(task, 1, message=copy) for copy in copies] == [[], [], []]
+    assert [call.args[2] for call in store.call_args_list] == ["FAILURE"] * failures + ["SUCCESS"]
+    assert len(runs) == failures + 1
+    # A program may use an id again.
+    deliver(task, 1)
+    assert len(runs) == failures + 2
+
+
+def test_a_waiting_copy_is_skipped_after_a_success(app: Any, client: fencelock.Client) -> None:
+    def work(task: Any) -> None:
+        runs.append(task.request.id)
+        if len(runs) == 1:
+            pool.submit(deliver, task, 1)
+            eventually(lambda: client.inspect("a").waiters)
+
+    runs: list[str] = []
+    with ThreadPoolExecutor() as pool:
+        deliver(define(app, work, lock_name="a", when_locked="wait"), 1)
+    assert runs == ["id-1"]
+
+
+@pytest.mark.parametrize(("customer", "retries"), [(1, 1), (2, 0)], ids=["retry", "other work"])
+def test_a_success_skips_only_copies_of_its_id(app: Any, customer: int, retries: int) -> None:
+    def work(task: Any) -> None:
+        runs.append(task.request.id)
+        if len(runs) == 1:
+            # A copy makes this run record its success.
+            in_thread(deliver, task, 1)
+            queued.extend(in_thread(deliver, task, customer, retries=retries))
+
+    runs: list[str] = []
+    queued: list[Any] = []
+    task = define(app, work, lock_name="a")
+    deliver(task, 1)
+    deliver(task, customer, message=queued[0])
+    assert len(runs) == 2
+
+
+def test_the_retry_of_a_copy_is_no_copy(app: Any) -> None:
+    def work(task: Any) -> None:
+        runs.append(task.request.retries)
+        if len(runs) == 1:
+            queued.extend(in_thread(deliver, task, 1))
+            raise ValueError
+        if not task.request.retries:
+            task.retry(throw=False)
+
     runs: list[int] = []
-    task = define(app, lambda task: runs.append(task.lease.fence), lock_name="a")
+    queued: list[Any] = []
+    task = define(app, work)
+    deliver(task, 1)
+    (retry,) = deliver(task, 1, message=queued[0])
+    deliver(task, 1, message=retry)
+    assert runs == [0, 0, 1]
+
+
+def test_a_task_without_copies_records_nothing(app: Any, client: fencelock.Client) -> None:
+    deliver(define(app), 1)
+    assert not client.list("*:done")
+
+
+def test_skip_drops_a_task_behind_any_holder(app: Any, client: fencelock.Client) -> None:
+    runs: list[int] = []
+    task = define(
+        app, lambda task: runs.append(task.lease.fence), lock_name="a", when_locked="skip"
+    )
     with client.lock("a", label="id-2") as before:
         assert deliver(task, 1) == []
         assert task.apply([1]).get() is task(1) is None
@@ -230,7 +383,9 @@ def test_a_task_with_flasks_recipe_holds_its_lock(
 ) -> None:
     runs: list[tuple[str, str]] = []
 
-    @app.task(base=flask_base(order), bind=True, lock_name="c{customer}", shared=False)  # type: ignore[untyped-decorator]
+    options = {"lock_name": "c{customer}", "when_locked": "skip"}
+
+    @app.task(base=flask_base(order), bind=True, shared=False, **options)  # type: ignore[untyped-decorator]
     def send(self: LockedTask, customer: int) -> None:
         runs.append((flask.current_app.name, self.lease.name))
 

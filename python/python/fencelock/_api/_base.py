@@ -277,6 +277,14 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
         lock._entries = Entries()
         return lock
 
+    def _with_options(self, **changes: object) -> Self:
+        """Returns a copy of this lock with other values of some options."""
+        given = {option: getattr(self._options, option) for option in LOCK_OPTIONS}
+        options = lock_options(*(given | changes).values())
+        lock = self._with_native(options.native.lock(self._client._native, self._name))
+        lock._options = options
+        return lock
+
     def _take_lingering(self, caller_id: CallerId | None) -> LeaseT | None:
         """Acquires the lock if this client still has it through `linger` and no caller holds it.
 
@@ -314,6 +322,14 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
             if not options or not isinstance(client, ClientBase):
                 raise TypeError("write client.lock(name), or DistributedLock(name)")
             return super().__new__(cls)
+
+    def __bool__(self) -> NoReturn:
+        """Prevents `if client.lock(name):` and `with a and b:`, which would work without a lock.
+
+        Raises:
+            TypeError: Always.
+        """
+        raise _hints.truth_error(f"lock {self._name!r}")
 
     def __reduce__(self) -> NoReturn:
         """Prevents pickling and copying. Connect and create the lock in the other process instead.

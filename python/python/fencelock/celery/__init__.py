@@ -6,19 +6,18 @@ celery-singleton and celery-once.
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 import hashlib
 import importlib
 import inspect
 import os
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack, suppress
 from contextvars import ContextVar
 from typing import Any, Literal, NoReturn, Self, TypeAlias
 
 import celery
-from celery.exceptions import Retry
-from kombu.utils import json
+from celery.exceptions import Ignore, Retry
 
 from fencelock import _native
 from fencelock._api import _servers
@@ -36,8 +35,10 @@ from fencelock._arguments._signatures import read_signature
 from fencelock._process import _events
 from fencelock._redis._clients import NO_TLS
 from fencelock._scopes._commits import CommitGuard
+from fencelock.celery._copies import Copies
+from fencelock.celery._identity import Run, arguments_text
 from fencelock.celery._run import GuardedRun, count_calls
-from fencelock.client import Client
+from fencelock.client import Client, Holder
 from fencelock.errors import (
     FencelockError,
     InvalidArgumentError,
@@ -70,10 +71,12 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         unique_on: The names of the arguments that identify the lock; `[]` for one lock. Default:
             all arguments.
         lock_name: A name with arguments, such as `"customer-{customer}"`, which other tasks and
-            programs can share. Default: the task's name, and a hash of the arguments.
+            programs can share. Default: the task's name, and a hash of the arguments, in which an
+            integer or a UUID equals its text.
         when_locked: What a task does if the lock is taken. With `"skip"`, it returns None. With
             `"retry"`, it is queued again, without counting against `max_retries`. With `"wait"`,
-            it blocks its worker. Default `"skip"`.
+            it blocks its worker. Default None: skip if the holder is the same task, and all its
+            arguments are equal; otherwise retry.
         lock_countdown: The seconds before a retry. Default 1.
         lock_timeout: The longest wait in seconds. Then the task fails with `AcquireTimeoutError`.
             Default: no limit.
@@ -85,8 +88,11 @@ class LockedTask(celery.Task):  # type: ignore[misc]
     Retries and other task classes:
         - **After a retry or a redelivery**, an earlier run with the same task id might still hold
           the lock. `LockedTask` doesn't skip the blocked run, but puts it back in Celery's queue.
+          If it is a copy, with equal arguments, and the run that blocked it then succeeds, the copy
+          is dropped by Celery's `Ignore`, so it changes no result and calls no callback. That
+          success is remembered for 24 h. A copy that arrives after the release runs again.
         - **Eager tasks and direct calls take the lock, too.** They don't go through Celery's queue,
-          so they can't be retried later. With `when_locked="retry"`, an eager task or a direct call
+          so they can't be retried later. Instead of a retry, an eager task or a direct call
           waits for the lock, up to its `lock_timeout`. To test a task without its lock, call
           `task.run(…)`.
         - **`base=LockedTask` replaces the app's own task class**, such as `DjangoTask`.
@@ -102,7 +108,7 @@ class LockedTask(celery.Task):  # type: ignore[misc]
 
     unique_on: str | Sequence[str] | None = None
     lock_name: str | None = None
-    when_locked: WhenLocked = "skip"
+    when_locked: WhenLocked | None = None
     lock_countdown: Duration = 1
     lock_timeout: Duration | None = None
     lock_ttl: Duration = DEFAULT_TTL
@@ -156,8 +162,10 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         to_seconds(self.lock_ttl, "lock_ttl")
         timeout_seconds(self.lock_timeout)
         check_until_commit(self.until_commit)
-        if self.when_locked not in ("skip", "retry", "wait"):
+        if self.when_locked not in (None, "skip", "retry", "wait"):
             self._reject(f'when_locked is {self.when_locked!r}; give "skip", "retry" or "wait"')
+        if self.lock_name is not None and not isinstance(self.lock_name, str):
+            self._reject('give one str as lock_name, such as "customer-{customer}"')
         if self.lock_client is not None and not isinstance(self.lock_client, Client):
             self._reject("give as lock_client what fencelock.connect(lazy=True) returns")
         if unknown := set(self._key_arguments() or ()) - self._parameters.parameters.keys():
@@ -196,20 +204,33 @@ class LockedTask(celery.Task):  # type: ignore[misc]
     def lock_for(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Lock:
         """Returns the lock for a call. A subclass can return another one, such as a semaphore.
 
+        Give it no `label`: the task sets one, by which others recognise a duplicate.
+
         Raises:
             InvalidArgumentError: The arguments give no name, or no server is set.
         """
         name = self._lock_name_for(args, kwargs)
         client = self.lock_client or self._default_client()
-        label = str(self.request.id or "").encode()[:128].decode(errors="ignore")
+        label = self._describe_run(args, kwargs).label
         return client.lock(
             name, ttl=self.lock_ttl, label=label, until_commit=self.until_commit is not False
         )
 
-    def _lock_name_for(self, args: Sequence[object], kwargs: Mapping[str, object]) -> str:
+    def _arguments_of(self, args: Sequence[object], kwargs: Mapping[str, object]) -> dict[str, Any]:
         bound = self._parameters.bind(*args, **kwargs)
         bound.apply_defaults()
-        arguments = bound.arguments
+        return bound.arguments
+
+    def _describe_run(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Run:
+        try:
+            arguments = self._arguments_of(args, kwargs)
+        except TypeError:
+            # A later base class may add arguments, if the task has its own `lock_for`.
+            arguments = {"args": args, "kwargs": kwargs}
+        return Run.of_task(self.name, self.request, arguments)
+
+    def _lock_name_for(self, args: Sequence[object], kwargs: Mapping[str, object]) -> str:
+        arguments = self._arguments_of(args, kwargs)
         if self.lock_name is not None:
             try:
                 return NameFormatter().vformat(self.lock_name, (), arguments)
@@ -223,7 +244,7 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         if not arguments:
             return str(self.name)
         try:
-            text = json.dumps(arguments, sort_keys=True)  # type: ignore[no-untyped-call]
+            text = arguments_text(arguments)
         except (TypeError, ValueError) as error:
             text = self._fallback_key(args, kwargs, error)
         # Arguments can be long or secret, and a name appears in logs.
@@ -241,6 +262,10 @@ class LockedTask(celery.Task):  # type: ignore[misc]
     def _is_nested(self) -> bool:
         """Whether the task is called from inside itself. `self.request` is then the outer one."""
         return any(task is self for task, _ in _leases.get())
+
+    def _has_queue(self) -> bool:
+        """Whether this run has come from Celery's queue, and may be put back there."""
+        return not (self.request.called_directly or self.request.is_eager or self._is_nested())
 
     def delay_on_commit(self, *args: object, **kwargs: object) -> Any:  # noqa: ANN401
         """Calls `delay` after Django's commit, like the `DjangoTask` that `base=` replaces."""
@@ -269,11 +294,13 @@ class LockedTask(celery.Task):  # type: ignore[misc]
             return self._guarded_run.let_through(body, args, kwargs)
         try:
             lock = self.lock_for(args, kwargs)
+            # The label and `until_commit` also cover the lock of a subclass's `lock_for`.
+            if not lock.label:
+                lock = lock._with_options(label=self._describe_run(args, kwargs).label)
             if self.until_commit is False and lock.until_commit:
-                # The option also covers the lock of a subclass's `lock_for`.
-                lock = lock._with_native(lock._native)
-                lock._options = dataclasses.replace(lock._options, until_commit=False)
-            lease = self._acquire(lock)
+                lock = lock._with_options(until_commit=False)
+            copies = Copies(lock, self.request) if self._has_queue() else None
+            lease = self._acquire(lock, copies)
         except FencelockError as error:
             return self._guarded_run.raise_inside(error, args, kwargs)
         if lease is None:
@@ -283,53 +310,98 @@ class LockedTask(celery.Task):  # type: ignore[misc]
             with lease, CommitGuard(lease):
                 result = self._guarded_run.let_through(body, args, kwargs)
                 finished = True
+                refuse_deferred_work(self.run, result)
+                if copies is not None:
+                    copies.record_success(lease)
         except LockLostError:
             # Don't fail a finished task, as it might then be run again. The loss is already logged.
             if not finished:
                 raise
         finally:
             _leases.reset(outer)
-        refuse_deferred_work(self.run, result)
         return result
 
-    def _acquire(self, lock: Lock) -> Lease | None:
-        """Returns the lease, or None to skip the task."""
-        has_queue = not (self.request.called_directly or self.request.is_eager or self._is_nested())
-        if self.when_locked == "wait" or (self.when_locked == "retry" and not has_queue):
-            return lock.acquire(self.lock_timeout)
+    def _acquire(self, lock: Lock, copies: Copies | None) -> Lease | None:
+        """Returns the lease, or None to skip the task. `copies` is None for a run without a queue.
+
+        Raises:
+            Retry: The task is queued again.
+            Ignore: The task is a redelivered copy, and is queued again or not needed any more.
+        """
+        if copies is None:
+            return self._acquire_without_queue(lock)
         try:
-            lease = lock.try_acquire()
+            lease = self._acquire_or_requeue(lock, copies)
+            if lease is None:
+                return None
+            with ExitStack() as unless_needed:
+                unless_needed.push(lease)
+                if copies.has_succeeded():
+                    self._log_skip(lock, "the run that blocked it has succeeded")
+                    raise Ignore
+                unless_needed.pop_all()
         except UnavailableError as error:
             if self.when_locked == "retry":
-                self._requeue(error)
+                raise self._requeue(copies, error) from error
             raise
-        if lease is not None:
-            return lease
-        if self.when_locked == "retry" or (has_queue and not self._is_duplicate(lock)):
-            self._requeue(None)
-        _events.logger.info(
-            "task %s is skipped, as its lock is taken",
-            self.name,
-            extra=_events.log_extra(lock.name),
-        )
-        return None
+        return lease
 
-    def _is_duplicate(self, lock: Lock) -> bool:
-        """Whether another task holds the lock.
+    def _acquire_without_queue(self, lock: Lock) -> Lease | None:
+        if self.when_locked in (None, "skip"):
+            if (lease := lock.try_acquire()) is not None:
+                return lease
+            if self.when_locked == "skip" or self._is_duplicate(lock, _holders_of(lock)):
+                self._log_skip(lock, "its lock is taken")
+                return None
+        return lock.acquire(self.lock_timeout)
 
-        A retry can arrive before its first run has released the lock, and a redelivered task finds
-        the lease of its killed worker. Skipping either would lose its work.
-        """
-        assert isinstance(lock._client, Client)
-        holders = lock._client.inspect(lock.name).holders
-        return any(not lock.label or holder.label != lock.label for holder in holders)
+    def _acquire_or_requeue(self, lock: Lock, copies: Copies) -> Lease | None:
+        # A wait outlasts a short outage.
+        with suppress(*[UnavailableError] if self.when_locked == "wait" else []):
+            if (lease := lock.try_acquire()) is not None:
+                return lease
+            own, holders = Run.of_label(lock.label), _holders_of(lock)
+            originals = [one for one in holders if own.is_copy_of(Run.of_label(one.label))]
+            for original in originals:
+                if original.fence is not None:
+                    copies.note_blocked_by(original.fence)
+        if self.when_locked == "wait":
+            return lock.acquire(self.lock_timeout)
+        # A retry can arrive before its first run has released the lock, and a redelivered task
+        # finds the lease of its killed worker. Skipping either would lose its work.
+        others = [one for one in holders if Run.of_label(one.label).task_id != own.task_id]
+        if self._is_duplicate(lock, others):
+            self._log_skip(lock, "its lock is taken")
+            return None
+        retry = self._requeue(copies, None)
+        # The state of a copy's retry would replace that of its original, which has the same id.
+        raise Ignore if originals else retry
 
-    def _requeue(self, error: Exception | None) -> NoReturn:
+    def _is_duplicate(self, lock: Lock, holders: Sequence[Holder]) -> bool:
+        """Whether one of these holders is a reason to skip the task."""
+        if self.when_locked is not None:
+            return self.when_locked == "skip" and bool(holders)
+        call = Run.of_label(lock.label).call
+        return bool(call) and any(Run.of_label(holder.label).call == call for holder in holders)
+
+    def _log_skip(self, lock: Lock, why: str) -> None:
+        extra = _events.log_extra(lock.name)
+        _events.logger.info("task %s is skipped, as %s", self.name, why, extra=extra)
+
+    def _requeue(self, copies: Copies, error: Exception | None) -> Exception:
         """Requeues the task like `retry`, but without increasing `request.retries`."""
         countdown = to_seconds(self.lock_countdown, "lock_countdown")
-        signature = self.signature_from_request(countdown=countdown, retries=self.request.retries)
+        signature = self.signature_from_request(
+            countdown=countdown, retries=self.request.retries, headers=copies.headers()
+        )
         signature.apply_async()
-        raise Retry(exc=error, when=countdown, sig=signature)
+        retry: Exception = Retry(exc=error, when=countdown, sig=signature)
+        return retry
+
+
+def _holders_of(lock: Lock) -> Sequence[Holder]:
+    assert isinstance(lock._client, Client)
+    return lock._client.inspect(lock.name).holders
 
 
 class _NotRunningError(NotHeldError, AttributeError):

@@ -22,7 +22,7 @@ class QueuedTask(LockedTask):
     library keeps managing it.
     """
 
-    when_locked: WhenLocked = "wait"
+    when_locked: WhenLocked | None = "wait"
     _rejected_options = ()
     _has_warned = False
 
@@ -67,9 +67,9 @@ class QueuedTask(LockedTask):
         """Returns the key that the other library uses for a call."""
         raise NotImplementedError
 
-    def _is_duplicate(self, lock: object) -> bool:
+    def _has_queue(self) -> bool:
         # Never requeue the task, as the other library would reject that as a duplicate.
-        return True
+        return False
 
     def _library_backend(self) -> object:
         """Returns the backend object of celery-once or celery-singleton."""
