@@ -24,6 +24,7 @@ from fencelock._process import _events, _greenlets
 from fencelock._process._leases import LockKey
 from fencelock._process._no_gil import NO_GIL
 from fencelock._redis._clients import RedisClient, Server, library_of
+from fencelock._redis._connecting import check_pool_once
 from fencelock._scopes._entries import Entries, FrameInfo
 from fencelock._scopes._tracking import (
     CallerId,
@@ -183,7 +184,8 @@ class DistributedLock:
         refused: Unsupported arguments of redis-py's Lock. The error says what to write instead.
 
     Raises:
-        InvalidArgumentError: An option can't be used, or both url and client are given.
+        InvalidArgumentError: An option can't be used, both url and client are given, or the Redis
+            client has selected another database.
 
     Examples:
         >>> lock = DistributedLock("orders", blocking_timeout=30)
@@ -213,7 +215,7 @@ class DistributedLock:
         until_commit: bool = True,
         **refused: Never,
     ) -> None:
-        """Creates the lock object, without contacting the server."""
+        """Creates the lock object, and opens no connection."""
         _reject_misplaced_arguments(lock_name, url, client)
         _hints.reject_keywords("DistributedLock()", lock_name, refused, _hints.DISTRIBUTED_LOCK)
         if url is not None and client is not None:
@@ -223,6 +225,7 @@ class DistributedLock:
         self.lock_name = lock_name
         other = client if url is None else url
         self._server = _servers.server_of(other) if library_of(other) else None
+        check_pool_once(other)
         self._url = None if url is None or self._server else check_url(url)
         self._ttl = ttl
         self._group = group

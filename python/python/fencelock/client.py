@@ -33,7 +33,8 @@ from fencelock._process import _greenlets
 from fencelock._process._clients import live_clients
 from fencelock._process._credentials import CredentialsFunction
 from fencelock._redis._clients import RedisClient
-from fencelock._redis._probes import run_check, warn_of_other_keys
+from fencelock._redis._connecting import check_keys, check_open_client
+from fencelock._redis._probes import run_check
 from fencelock._scopes._tracking import enclosing_leases, is_in_event_loop, is_in_signal_handler
 from fencelock._transactions import _kept
 from fencelock.errors import FencelockError
@@ -166,7 +167,8 @@ def connect(
         A client for any number of locks and threads. Close it at the end, or use `with`.
 
     Raises:
-        InvalidArgumentError: The URL is missing, or the URL or an option can't be used.
+        InvalidArgumentError: The URL is missing, or the URL or an option can't be used. Or the
+            Redis client has selected another database, or has one of fencelock's URL parameters.
         UnavailableError: The server can't be reached, or its certificate is not accepted. Or the
             credentials function has failed.
         DeniedError: The server refuses the password, the user or the client certificate.
@@ -203,8 +205,14 @@ def connect(
         recovery_pause=recovery_pause,
         danger_accept_unsafe_server=danger_accept_unsafe_server,
     )
-    if not lazy:
-        run_check(warn_of_other_keys(url, client, is_async=False))
+    if lazy:
+        check_open_client(url)
+        return client
+    try:
+        run_check(check_keys(url, client))
+    except FencelockError:
+        client.close()
+        raise
     return client
 
 

@@ -16,7 +16,7 @@ from fencelock._redis._clients import (
     settings_source,
     summarize_settings,
 )
-from fencelock._redis._parameters import warn_of_parameters
+from fencelock._redis._parameters import refuse_parameters
 
 ClientT = TypeVar("ClientT", bound=ClientBase)
 
@@ -42,7 +42,7 @@ def resolve(given: object, tls: TlsParts, *, has_prefix: bool = False) -> Server
     `has_prefix` says whether the program has given the prefix as an option.
     """
     if library_of(given):
-        warn_of_parameters(given, has_prefix=has_prefix)
+        refuse_parameters(given, has_prefix=has_prefix)
         return read_server(given, tls)
     return Server(_native.resolve_url(None if given is None else check_url(given)), tls)
 
@@ -52,13 +52,13 @@ def server_of(client: object) -> Server:
     source = settings_source(client)
     summary, cached = summarize_settings(source), _server_cache.get(source)
     if cached is None or cached[0] != summary:
-        server = without_plain_provider(read_server(client))
-        warn_of_parameters(client)
+        refuse_parameters(client)
+        server = _without_plain_provider(read_server(client))
         cached = _server_cache[source] = summary, server
     return cached[1]
 
 
-def without_plain_provider(server: Server) -> Server:
+def _without_plain_provider(server: Server) -> Server:
     """Drops a provider whose login the URL has, so that pools with equal ones share a client."""
     is_plain = server.provider is not None and server.provider.is_plain
     return Server(server.url, server.tls) if is_plain else server

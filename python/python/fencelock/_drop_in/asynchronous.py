@@ -3,26 +3,24 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar
+from contextlib import nullcontext, suppress
+from typing import TYPE_CHECKING, Any, Literal, Self
 
 from fencelock._api._base import LeaseBase
 from fencelock._drop_in import holdings
 from fencelock._drop_in.base import ADD, CHECK, RELEASE, REPLACE, SET, DropInBase
-from fencelock._drop_in.places import MAX_MOVES, Place
+from fencelock._drop_in.places import Place
 from fencelock._process._clients import has_cut_off
-from fencelock._redis._probes import PROBE_EXPIRY_MS, Check, Probe, run_check_async
+from fencelock._redis._probes import Check, run_check_async
 from fencelock.aio._port import run_operation
 from fencelock.aio.client import Client
 from fencelock.client import Inspection
-from fencelock.errors import AcquireTimeoutError, FencelockError, InvalidArgumentError
+from fencelock.errors import AcquireTimeoutError, FencelockError
 
 if TYPE_CHECKING:
     from redis.asyncio.lock import Lock as LibraryLock
 else:
     LibraryLock = object
-
-T = TypeVar("T")
 
 
 class AsyncDropIn(DropInBase[Client], LibraryLock):
@@ -51,39 +49,20 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
                 await super().acquire(blocking, blocking_timeout, token)
             )
         place: Place[Client] | None = None
-        is_unchecked = False
-        if self._explicit_client is not None:
-            client = self._explicit_client
-        elif method := self._wrapped_method():
-            client = await self._check_keys_unchanged(method)
-            place = self._selected_place()
-        else:
+        if (client := self._explicit_client) is None:
             place = self._find_place()
-            if not place.is_settled and self._prepare(place, token):
-                await self._run_check(self._require_place())
-            # Another task's check may move the place during the attempt.
-            is_unchecked = not place.is_settled and place.is_unchecked
             client = place.client
+            if self._wrapped_method():
+                await self._run_check(self._check_place(place, client))
+            elif place.needs_check(client):
+                await self._check_in_turn(place, client)
         try:
-            for moves in range(MAX_MOVES + 1):
-                lock = self._new_lock(client, key, expiry, token, sleep)
-                try:
-                    lease = await lock._acquire(limit, None)
-                except AcquireTimeoutError:
-                    if is_unchecked and await self._run_check(self._was_elsewhere(client)):
-                        client, limit, is_unchecked = self._client, 0, False
-                        continue
-                    return False
-                if (
-                    place is None
-                    or (place.is_settled and place.client is client and not lease.waited)
-                    or await self._keep_if_confirmed(
-                        lease, self._confirm(lease, token, limit, moves)
-                    )
-                ):
-                    return self._record_acquire(lease, token)
-                client, limit = self._client, limit and max(limit - lease.waited, 0)
-            raise self._restless_error()
+            lease = await self._new_lock(client, key, expiry, token, sleep)._acquire(limit, None)
+            if place is not None and lease.waited:
+                await self._confirm_or_release(lease, client)
+            return self._record_acquire(lease, token)
+        except AcquireTimeoutError:
+            return False
         except FencelockError as error:
             raise await self._failure(error) from error
 
@@ -160,51 +139,39 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
             await self._run_action(token, *self._expiry_action(SET, timeout)), "reacquire"
         )
 
-    async def _check_keys_unchanged(self, method: str) -> Client:
-        """Returns the shared client, if it finds a key that the library's client has set."""
-        probe = Probe.beside(self._key())
-        await self._library_client.set(probe.key, probe.token, nx=True, px=PROBE_EXPIRY_MS)
-        for is_located in (False, True):
-            if is_located:
-                # The library's client may have selected a database.
-                await self._run_check(self._locate())
-            client, arguments = self._client, probe.release_arguments
-            if await self._call_engine(client._native.begin_token_action, *arguments) is not None:
-                return client
-        raise self._changed_key_error(method)
+    def _can_call_client(self) -> bool:
+        # The library's client works only in asyncio, and not in trio.
+        return asyncio._get_running_loop() is not None and super()._can_call_client()
 
-    async def _run_check(self, check: Check[T]) -> T:
-        """Runs a check after those of other tasks.
+    async def _run_check(self, check: Check[None]) -> None:
+        try:
+            await run_check_async(check, run_operation)
+        except FencelockError as error:
+            raise await self._failure(error) from error
+
+    async def _check_in_turn(self, place: Place[Client], client: Client) -> None:
+        """Checks a place after the checks of other tasks.
 
         Simultaneous calls would make the pool open connections, which lack a selected database.
         """
-        place, loop = self._find_place(), asyncio._get_running_loop()
-        if loop is None:
-            return await run_check_async(check, run_operation)
-        if place.turns[0] is not loop:
-            place.turns = loop, asyncio.Lock()
-        async with place.turns[1]:
-            return await run_check_async(check, run_operation)
+        loop, turns = asyncio._get_running_loop(), place.turns
+        if turns[0] is not loop:
+            turns = place.turns = loop, asyncio.Lock()
+        async with nullcontext() if loop is None else turns[1]:
+            await self._run_check(self._check_place(place, client))
 
-    async def _keep_if_confirmed(self, lease: LeaseBase, check: Check[bool]) -> bool:
-        """Returns whether a new lease passes the check of its place, and releases it if not."""
+    async def _confirm_or_release(self, lease: LeaseBase, client: Client) -> None:
+        """Checks the place of a lease after a wait. If that fails, it releases the lease first."""
         try:
-            if await self._run_check(check):
-                return True
-        except InvalidArgumentError:
-            await self._give_up(lease)
+            await run_check_async(self._confirm(lease, client), run_operation)
+        except Exception:
+            # The lease may have expired, and the engine retries a release that fails.
+            with suppress(FencelockError):
+                await run_operation(lease._native.begin_release)
             raise
         except BaseException:
             lease._native.give_back()
             raise
-        await self._give_up(lease)
-        return False
-
-    async def _give_up(self, lease: LeaseBase) -> None:
-        """Releases a lease that has failed its check, before the caller learns of that."""
-        # The lease may have expired, and the engine retries a release that fails.
-        with suppress(FencelockError):
-            await run_operation(lease._native.begin_release)
 
     async def _failure(self, error: FencelockError) -> Exception:
         """Returns the library's error for one of ours."""
@@ -229,9 +196,7 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
         )
         left = await self._call_engine(client._native.begin_token_action, *arguments)
         if left is None and self._may_be_elsewhere(stored):
-            await self._run_check(self._locate())
-            if (found := self._client) is not client:
-                return await self._call_engine(found._native.begin_token_action, *arguments)
+            await self._check_in_turn(self._find_place(), client)
         return left
 
     async def _call_engine(self, begin: Any, *args: object) -> float | None:  # noqa: ANN401

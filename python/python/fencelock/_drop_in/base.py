@@ -13,20 +13,18 @@ from fencelock._api._base import ClientBase, LeaseBase, LockBase
 from fencelock._arguments._options import check_bool, short_repr
 from fencelock._drop_in import holdings, places
 from fencelock._drop_in.holdings import Holding
-from fencelock._drop_in.places import MAX_MOVES, Place, Reading
-from fencelock._drop_in.refusals import OOM_TEXT, make_refusal
+from fencelock._drop_in.places import Place
+from fencelock._drop_in.refusals import OOM_TEXT, as_outage, make_refusal
 from fencelock._redis._clients import (
     client_behind,
     find_replaced_command,
     is_fake,
     is_mock,
-    is_patched,
     library_behind,
-    source_of,
     unwrap_mock,
     unwrapped_library,
 )
-from fencelock._redis._probes import Check
+from fencelock._redis._probes import Check, can_call
 from fencelock.errors import FencelockError, InvalidArgumentError, UnsupportedError
 
 ClientT = TypeVar("ClientT", bound=ClientBase)
@@ -378,93 +376,56 @@ class DropInBase(Generic[ClientT]):
             return None
         return find_replaced_command(theirs, *names)
 
-    def _needs_probe(self, token: object) -> bool:
-        """Whether reading the lock through the library's client would not prove its place.
+    def _can_call_client(self) -> bool:
+        """Whether this lock gets replies from the library's client, if that is not wrapped."""
+        return can_call(client_behind(self._library_client), is_async=self._client_class._is_async)
 
-        The old library may hold the lock elsewhere with the same chosen token. A patch of the
-        library's `set` need not apply to `get`. And a replaced `get` may be a test's stub, whose
-        replies are meant for the program.
-        """
-        theirs = client_behind(self._library_client)
-        return (
-            token is not None
-            or is_patched(theirs, "set", "get")
-            or "get" in getattr(theirs, "__dict__", ())
+    def _check_place(self, place: Place[ClientT], client: ClientT) -> Check[None]:
+        """Raises unless `client` sees the keys of the library's client."""
+        method = self._wrapped_method()
+        if method is None and not place.needs_check(client):
+            # Another task's check has ended while this one waited for its turn.
+            return
+        if method is None and not self._can_call_client():
+            is_same = not place.is_in_doubt
+        else:
+            theirs, key = self._library_client, self._key()
+            try:
+                is_same = yield from place.check(theirs, client, key, is_wrapped=bool(method))
+            except Exception as error:
+                if (outage := as_outage(self._library, error)) is None:
+                    raise
+                raise outage from error
+        if is_same:
+            return
+        cause = f"has its own {method}, which changes the key, or " if method else ""
+        raise self._invalid_argument(
+            f"the Redis client {cause}does not write its keys to {client.server}, which its "
+            "settings name; instead of select(3), write Redis(db=3) or end its URL in /3. After a "
+            "change of its settings, call the pool's disconnect() and reset(). For a prefix, write "
+            "lock_class=functools.partial(Lock, client=fencelock.connect(url, prefix=…))"
         )
 
-    def _prepare(self, place: Place[ClientT], token: object) -> bool:
-        """Updates an unsettled place, and returns whether a search has to precede the acquire."""
-        place.follow_late_answer(source_of(self._library_client))
-        return place.has_new_selection or self._needs_probe(token)
-
-    def _confirm(
-        self, lease: LeaseBase, token: object, limit: float | None, moves: int
-    ) -> Check[bool]:
-        """Returns whether the caller may keep a lease: it is in the client's place, and is held.
-
-        If not, the place is now the one in which to acquire.
-        """
-        place, store = self._find_place(), lease._lock._client._store
-        if place.client._store != store:
-            return False
-        reading = Reading.MISSED
-        if not self._needs_probe(token):
-            half_lease = (self._expiry_seconds() or math.inf) / 2
-            spare = half_lease if limit is None else min(limit, half_lease)
-            theirs, owner = client_behind(self._library_client), lease._native.owner_token()
-            reading = yield from place.read_back(theirs, self.name, owner.encode(), spare)
-        if reading is Reading.MISSED:
-            yield from self._require_place()
-        elif reading is Reading.OVERDUE and moves == 0:
-            # A new lease gives the caller the time back that the busy client has taken.
-            return False
-        # A lock that expires during each check is too short for one, and is not refused for that.
-        return place.client._store == store and (lease._native.is_held() or moves == MAX_MOVES)
-
-    def _was_elsewhere(self, client: ClientT) -> Check[bool]:
-        """Returns whether the lock that `client` found taken is not the library client's."""
-        yield from self._locate()
-        return self._client._store != client._store
-
-    def _selected_place(self) -> Place[ClientT] | None:
-        """Returns the place of a wrapped client, if that may leave it during a wait."""
+    def _confirm(self, lease: LeaseBase, client: ClientT) -> Check[None]:
+        """Raises if the library's client has left the place of a lease during the wait for it."""
         place = self._find_place()
-        return place if place.depends_on_connection() else None
-
-    def _restless_error(self) -> Exception:
-        return self._library_error(
-            "ConnectionError",
-            f"lock {self.name!r}: the Redis client's connections lead to different databases or "
-            "servers; set the database in the client's settings, and don't call select()",
-        )
-
-    def _locate(self) -> Check[bool]:
-        """Looks for the place of the library's client. Returns False if it is an unknown one."""
-        theirs = client_behind(self._library_client)
-        return self._find_place().locate(theirs, source_of(theirs), self._key())
-
-    def _require_place(self) -> Check[None]:
-        """Moves to the place that a probe finds, and raises for an unknown one."""
-        if not (yield from self._locate()):
-            server = self._find_place().named_server
-            raise self._invalid_argument(
-                f"the Redis client does not write its keys to {server}, which its "
-                "settings name; write lock_class=functools.partial(Lock, client=client), with a "
-                "client of fencelock that has the right server, database and prefix"
-            )
+        if place.client._store != client._store:
+            why = "the Redis client's settings have changed during the wait"
+        elif not place.is_in_doubt:
+            return
+        else:
+            yield from self._check_place(place, client)
+            if lease._native.is_held():
+                return
+            why = "it has expired before the Redis client could show its database"
+        raise self._library_error("ConnectionError", f"lock {self.name!r}: {why}; acquire it again")
 
     def _may_be_elsewhere(self, token: bytes) -> bool:
-        """Whether a token's lock may be in a place that no acquire of this process has found."""
+        """Whether a token's lock may be in a place that no acquire of this process has checked."""
         if self._has_explicit_client or self._find_holding(token) or self._wrapped_method():
             return False
-        return not self._find_place().is_settled
-
-    def _changed_key_error(self, method: str) -> InvalidArgumentError:
-        return self._invalid_argument(
-            f"the Redis client has its own {method}, which changes the key; write "
-            "lock_class=functools.partial(Lock, client=client), with a client of fencelock that "
-            "has the same prefix"
-        )
+        place = self._find_place()
+        return place.needs_check(place.client)
 
     def _new_lock(
         self,

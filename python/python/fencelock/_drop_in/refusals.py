@@ -23,6 +23,18 @@ def make_refusal(library: str, code: str, *args: object) -> Exception:
     return _refusal_class(library, code)(*args)
 
 
+def as_outage(library: str, error: Exception) -> Exception | None:
+    """Returns the library's timeout or refusal as a `ConnectionError`; None for other errors."""
+    exceptions = import_module(f"{library}.exceptions")
+    if isinstance(error, exceptions.TimeoutError):
+        outage: Exception = exceptions.ConnectionError(*error.args)
+        return outage
+    if not isinstance(error, exceptions.ResponseError):
+        return None
+    codes = (code for code, name in _CLASSES.items() if name == type(error).__name__)
+    return make_refusal(library, next(codes, ""), *error.args)
+
+
 @functools.cache
 def _refusal_class(library: str, code: str) -> type[Exception]:
     exceptions = import_module(f"{library}.exceptions")

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Any, Literal, Self
 from fencelock._api._base import LeaseBase
 from fencelock._drop_in import holdings
 from fencelock._drop_in.base import ADD, CHECK, RELEASE, REPLACE, SET, DropInBase
-from fencelock._drop_in.places import MAX_MOVES, Place
+from fencelock._drop_in.places import Place
 from fencelock._process import _greenlets
 from fencelock._process._clients import has_cut_off
-from fencelock._redis._probes import PROBE_EXPIRY_MS, Check, Probe, run_check
+from fencelock._redis._probes import Check, run_check
 from fencelock.client import Client, Inspection
-from fencelock.errors import AcquireTimeoutError, FencelockError, InvalidArgumentError
+from fencelock.errors import AcquireTimeoutError, FencelockError
 
 if TYPE_CHECKING:
     from redis.lock import Lock as LibraryLock
@@ -60,37 +60,19 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
                 super().acquire(sleep, blocking, blocking_timeout, token)
             )
         place: Place[Client] | None = None
-        is_unchecked = False
-        if self._explicit_client is not None:
-            client = self._explicit_client
-        elif method := self._wrapped_method():
-            client = self._check_keys_unchanged(method)
-            place = self._selected_place()
-        else:
+        if (client := self._explicit_client) is None:
             place = self._find_place()
-            if not place.is_settled and self._prepare(place, token):
-                run_check(self._require_place())
-            # Read this first, as another thread's check may move the place at any time.
-            is_unchecked = not place.is_settled and place.is_unchecked
             client = place.client
+            if place.needs_check(client) or self._wrapped_method():
+                self._run_check(self._check_place(place, client))
         try:
-            for moves in range(MAX_MOVES + 1):
-                try:
-                    # Until `_record_acquire` returns, Ctrl-C drops the lease, which releases it.
-                    lease = self._new_lock(client, key, expiry, token, sleep)._take(limit, None)
-                except AcquireTimeoutError:
-                    if is_unchecked and run_check(self._was_elsewhere(client)):
-                        client, limit, is_unchecked = self._client, 0, False
-                        continue
-                    return False
-                if (
-                    place is None
-                    or (place.is_settled and place.client is client and not lease.waited)
-                    or self._keep_if_confirmed(lease, self._confirm(lease, token, limit, moves))
-                ):
-                    return self._record_acquire(lease, token)
-                client, limit = self._client, limit and max(limit - lease.waited, 0)
-            raise self._restless_error()
+            # Until `_record_acquire` returns, Ctrl-C drops the lease, which releases it.
+            lease = self._new_lock(client, key, expiry, token, sleep)._take(limit, None)
+            if place is not None and lease.waited:
+                self._confirm_or_release(lease, client)
+            return self._record_acquire(lease, token)
+        except AcquireTimeoutError:
+            return False
         except FencelockError as error:
             raise self._failure(error) from error
 
@@ -167,43 +149,24 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
             self._run_action(token, *self._expiry_action(SET, timeout)), "reacquire"
         )
 
-    def _check_keys_unchanged(self, method: str) -> Client:
-        """Returns the shared client, if it finds a key that the library's client has set."""
-        probe = Probe.beside(self._key())
-        self._library_client.set(probe.key, probe.token, nx=True, px=PROBE_EXPIRY_MS)
-        for is_located in (False, True):
-            if is_located:
-                # The library's client may have selected a database.
-                run_check(self._locate())
-            client = self._client
-            actions = client._native.token_action, client._native.begin_token_action
-            if self._call_engine(*actions, *probe.release_arguments) is not None:
-                return client
-        raise self._changed_key_error(method)
-
-    def _keep_if_confirmed(self, lease: LeaseBase, check: Check[bool]) -> bool:
-        """Returns whether a new lease passes the check of its place, and releases it if not."""
+    def _run_check(self, check: Check[None]) -> None:
         try:
-            if run_check(check):
-                return True
-        except InvalidArgumentError:
-            self._give_up(lease)
+            run_check(check)
+        except FencelockError as error:
+            raise self._failure(error) from error
+
+    def _confirm_or_release(self, lease: LeaseBase, client: Client) -> None:
+        """Checks the place of a lease after a wait. If that fails, it releases the lease first."""
+        try:
+            run_check(self._confirm(lease, client))
+        except Exception:
+            # The lease may have expired, and the engine retries a release that fails.
+            with suppress(FencelockError):
+                _greenlets.call(lease._native.release, lease._native.begin_release)
             raise
         except BaseException:
             lease._native.give_back()
             raise
-        self._give_up(lease)
-        return False
-
-    def _give_up(self, lease: LeaseBase) -> None:
-        """Releases a lease that has failed its check, before the caller learns of that."""
-        # The lease may have expired, and the engine retries a release that fails.
-        with suppress(FencelockError):
-            hub = _greenlets.current_hub()
-            if hub is None:
-                lease._native.release()
-            else:
-                hub.run(lease._native.begin_release)
 
     def _failure(self, error: FencelockError) -> Exception:
         """Returns the library's error for one of ours."""
@@ -230,11 +193,7 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
             client._native.token_action, client._native.begin_token_action, *arguments
         )
         if left is None and self._may_be_elsewhere(stored):
-            run_check(self._locate())
-            if (found := self._client) is not client:
-                return self._call_engine(
-                    found._native.token_action, found._native.begin_token_action, *arguments
-                )
+            self._run_check(self._check_place(self._find_place(), client))
         return left
 
     def _call_engine(self, run: Any, begin: Any, *args: object) -> float | None:  # noqa: ANN401

@@ -230,10 +230,10 @@ def _unsupported_error(what: str, advice: str = _USE_URL_ADVICE) -> InvalidArgum
     return InvalidArgumentError(f"the Redis client has {what}; {advice}")
 
 
-def read_server(client: Any, given: TlsParts = NO_TLS, *, database: int | None = None) -> Server:  # noqa: ANN401
+def read_server(client: Any, given: TlsParts = NO_TLS) -> Server:  # noqa: ANN401
     """Returns the server of a client, a pool or a cluster.
 
-    Options in `given` override its TLS, and `database` the database of a pool.
+    Options in `given` override its TLS.
 
     Raises:
         InvalidArgumentError: A setting can't be read, or can't be used for locks.
@@ -248,8 +248,6 @@ def read_server(client: Any, given: TlsParts = NO_TLS, *, database: int | None =
         )
     _reject_redirecting_subclass(source)
     settings = _settings_of(source)
-    if database is not None:
-        settings = {**settings, "db": database}
     if hasattr(source, "sentinel_manager"):
         return _sentinel_server(source, settings, given)
     login, number = _format_login(settings), _read_database(settings)
@@ -305,13 +303,6 @@ def find_replaced_command(client: object, command: str, *inner: str) -> str | No
     if real is None:
         return f"{type(client).__name__}.{command}"
     return find_replaced_method(real, command, *inner)
-
-
-def is_patched(client: object, *names: str) -> bool:
-    """Whether the client's class has one of these methods from outside its library."""
-    # `functools.wraps` copies `__module__`, so `__globals__` shows where a method is defined.
-    homes = (getattr(getattr(type(client), name, None), "__globals__", {}) for name in names)
-    return any(home.get("__name__", "").partition(".")[0] not in _LIBRARIES for home in homes)
 
 
 def _find_override(subclass: type, names: Iterable[str]) -> str | None:

@@ -1,4 +1,4 @@
-"""Reports fencelock's own URL parameters in a Redis client that was made from such a URL.
+"""Refuses fencelock's own URL parameters in a Redis client that was made from such a URL.
 
 They are not followed: the library's own locks ignore them, and would then not be excluded.
 """
@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from fencelock._arguments._warnings import warn_once
+from fencelock.errors import InvalidArgumentError
 
 _PREFIXES: Final = {"prefix", "keyprefix"}
 _OTHERS: Final = {
@@ -40,17 +40,15 @@ def _find(client: object, wanted: set[str]) -> list[str]:
     return [name for name in names if name.replace("_", "").replace("-", "").lower() in wanted]
 
 
-def warn_of_parameters(client: object, *, has_prefix: bool = False) -> None:
-    """Warns of each parameter that has no effect. An option for the prefix replaces the URL's."""
-    for name in () if has_prefix else _find(client, _PREFIXES):
-        warn_once(
-            f"the Redis client has fencelock's parameter {name}, which has no effect there, so its "
-            "locks don't exclude those of a URL with that prefix; to keep its locks, remove the "
-            "parameter; to move to the URL's, stop all its programs, and use fencelock.connect(url)"
-        )
-    for name in _find(client, _OTHERS):
-        warn_once(
-            f"the Redis client has fencelock's parameter {name}, which has no effect there; to "
-            "keep its locks, remove the parameter; to apply it, stop all its programs, as the URL "
-            "may name other locks, and use fencelock.connect(url)"
+def refuse_parameters(client: object, *, has_prefix: bool = False) -> None:
+    """Refuses a parameter that would have no effect. An option for the prefix replaces the URL's.
+
+    Raises:
+        InvalidArgumentError: The client has such a parameter.
+    """
+    for name in _find(client, _OTHERS if has_prefix else _OTHERS | _PREFIXES):
+        raise InvalidArgumentError(
+            f"the Redis client has fencelock's parameter {name}, which has no effect there; write "
+            "fencelock.connect(url), and as the URL may name other locks, first stop all programs "
+            "that lock through this client. To keep their locks, remove the parameter instead"
         )

@@ -1,21 +1,22 @@
 """Finds out whether a client of fencelock sees the keys that a Redis client writes.
 
 Each check is a generator of the steps that it waits for, so that threads and tasks share its code.
-`run_check` and `run_check_async` perform the steps.
+`run_check` and `run_check_async` perform the steps on the caller's thread or task. So a call of the
+Redis client waits and fails as the program's own calls do.
 """
 
 from __future__ import annotations
 
-import contextlib
+import enum
+import inspect
 import os
 from collections.abc import Generator
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, TypeVar
 
-from fencelock._arguments._warnings import warn_once
 from fencelock._process import _greenlets
-from fencelock._redis._calls import Call, can_call
-from fencelock._redis._clients import library_of
-from fencelock.errors import FencelockError
+from fencelock._redis._sending import kind_of
+from fencelock.errors import DeniedError
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -25,120 +26,189 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 PROBE_EXPIRY_MS: Final = 60_000
-"""How long a probe's key stays if it is in a place where it can't be deleted."""
+"""How long a probe's key stays if its check ends without deleting it."""
 
 _RELEASE: Final = 1
 """The engine's code for the action that deletes a key if it has a certain value."""
 
 
-class Probe(NamedTuple):
-    """A short-lived key that the Redis client writes, and the engine then has to find."""
+class Keys(enum.Enum):
+    """What a probe has shown about the keys of the two clients."""
 
-    key: str
-    token: bytes
+    SAME = enum.auto()
+    DIFFERENT = enum.auto()
+    UNWRITABLE = enum.auto()
+    """The Redis client is a mock, or its ACL allows no probe."""
+    UNPROVEN = enum.auto()
+    """The probe was written, and has shown nothing, as when the server has evicted it."""
 
-    @classmethod
-    def beside(cls, name: str) -> Probe:
-        """Returns a probe whose key begins like a lock's, so that an ACL treats both alike."""
-        token = os.urandom(8).hex()
-        return cls(f"{name[:120]}:fl:probe:{token}", token.encode())
 
-    @property
-    def release_arguments(self) -> tuple[str, bytes, int, float, None]:
-        """The arguments of the engine's `token_action` that deletes the key."""
-        return self.key, self.token, _RELEASE, 0, None
+class Call(NamedTuple):
+    """The step that calls a method of the Redis client. Its result is the reply."""
 
-    def write(self, theirs: object) -> Call:
-        """Has the Redis client set the key as the library's lock does, unless it exists."""
-        return self.call(theirs, "set", self.token, nx=True, px=PROBE_EXPIRY_MS)
+    client: Any
+    method: str
+    args: tuple[object, ...] = ()
+    options: dict[str, object] | None = None
 
-    def call(self, theirs: object, method: str, *args: object, **options: object) -> Call:
-        """Calls a method of the Redis client with the key, in UTF-8 whatever its encoding is."""
-        key = self.key if self.key.isascii() else self.key.encode()
-        return Call(theirs, method, key, *args, **options)
+    def send(self) -> object:
+        return getattr(self.client, self.method)(*self.args, **self.options or {})
 
 
 class Search(NamedTuple):
-    """The step in which the engine deletes a probe. Its result is whether the key existed."""
+    """The step in which the engine deletes a probe. Its result is None if there was none."""
 
     client: ClientBase
-    probe: Probe
+    key: str
+    token: bytes
+
+    @property
+    def arguments(self) -> tuple[str, bytes, int, float, None]:
+        """The arguments of the engine's `token_action`."""
+        return self.key, self.token, _RELEASE, 0, None
 
 
-Check: TypeAlias = Generator[Call | Search, bool | None, T]
+Check: TypeAlias = Generator[Call | Search, object, T]
 
 
-def is_token(reply: object, token: bytes) -> bool:
-    """Whether a reply is this token, which is ASCII. The client may have decoded it."""
-    return reply == (token.decode() if isinstance(reply, str) else token)
+def can_call(client: object, *, is_async: bool) -> bool:
+    """Whether a caller of this kind gets replies from the client. A pipeline only collects."""
+    client_class: type = client.__class__
+    kind = kind_of(client_class)
+    return kind.is_async == is_async and not kind.is_pipeline and hasattr(client, "set")
 
 
-def compare_keys(theirs: object, ours: ClientBase, probe: Probe, write: Call) -> Check[bool | None]:
-    """Returns whether both clients see the same keys; None if that can't be told.
+def has_class(error: Exception, name: str) -> bool:
+    """Whether an error is of the class with this name, which both libraries have."""
+    return any(kind.__name__ == name for kind in type(error).__mro__)
 
-    `write` is the probe's write. A read would prove nothing, as it may go to a replica that lags.
-    After False, the probe's key still exists.
+
+def compare_keys(theirs: object, ours: ClientBase, name: str, prefix: str = "") -> Check[Keys]:
+    """Has the Redis client write a probe beside a lock's key, and the engine look for it.
+
+    A read through the Redis client would prove nothing, as it may go to a replica that lags.
+
+    Args:
+        theirs: The Redis client.
+        ours: The client of fencelock.
+        name: The lock's name.
+        prefix: What to put before the key that the Redis client is given.
+
+    Raises:
+        Exception: The error of either client, unless it is about an ACL.
     """
-    yield write
-    if write.reply is not True:
+    # An ACL that allows only the lock's exact name must still allow its helper keys, `{name}…`.
+    for beside in (name[:120], f"{{{name[:120]}}}"):
+        token = os.urandom(8).hex()
+        search = Search(ours, f"{beside}:fl:probe:{token}", token.encode())
+        try:
+            return (yield from _probe(theirs, prefix + search.key, search))
+        except Exception as error:
+            if isinstance(error, DeniedError) and error.detail == "no_permission":
+                return Keys.UNPROVEN
+            if not has_class(error, "NoPermissionError"):
+                raise
+    return Keys.UNWRITABLE
+
+
+def _probe(theirs: object, key: str, search: Search) -> Check[Keys]:
+    # The engine's keys are UTF-8, whatever the Redis client's encoding is.
+    given = key if key.isascii() else key.encode()
+    write = Call(theirs, "set", (given, search.token), {"nx": True, "px": PROBE_EXPIRY_MS})
+    if (yield write) is not True:
+        return Keys.UNWRITABLE
+    if (yield search) is not None:
+        return Keys.SAME
+    # A second write fails if the key exists. A stub, or a server that has lost the key, accepts it.
+    if (yield write) is not None:
+        return Keys.UNPROVEN
+    with suppress(Exception):
+        yield Call(theirs, "delete", (given,))
+    return Keys.DIFFERENT
+
+
+def compare_databases(theirs: Any) -> Check[bool | None]:  # noqa: ANN401
+    """Returns whether the Redis client is in the database of its settings; None if it can't tell.
+
+    Raises:
+        Exception: The Redis client's error, unless the server has refused the question.
+    """
+    settings = getattr(getattr(theirs, "connection_pool", None), "connection_kwargs", None)
+    if not isinstance(settings, dict):
         return None
-    is_found = yield Search(ours, probe)
-    if is_found is not False:
-        return is_found
-    # A mock has written nothing, and a server may have lost the key. Otherwise this write fails.
-    yield (again := probe.write(theirs))
-    return False if again.reply is None else None
+    try:
+        info = yield Call(theirs, "client_info")
+    except Exception as error:
+        if not has_class(error, "ResponseError"):
+            raise
+        return None
+    database = info.get("db") if isinstance(info, dict) else None
+    return database == int(settings.get("db") or 0) if isinstance(database, int) else None
 
 
-def warn_of_other_keys(given: object, ours: ClientBase, *, is_async: bool) -> Check[None]:
-    """Warns if `connect` was given a Redis client that has other keys than its settings say."""
-    if not library_of(given) or ours._store[1] or not can_call(given, is_async=is_async):
-        return
-    probe = Probe.beside("connect")
-    if (yield from compare_keys(given, ours, probe, probe.write(given))) is False:
-        yield probe.call(given, "delete")
-        warn_once(
-            f"the Redis client does not see the keys of {ours.server}, which its settings name, as "
-            "after select(); fencelock's locks stay there, and don't exclude locks that are taken "
-            "through that client; to move them, stop all its programs, and connect by a URL"
-        )
+def open_connections(client: object) -> list[Any]:
+    """Returns the connections of a client's pool that are connected, whether idle or in use."""
+    pool = getattr(client, "connection_pool", None)
+    lists = ("_available_connections", "_in_use_connections", "_connections")
+    known = {one for name in lists for one in tuple(getattr(pool, name, ()))}
+    return [one for one in known if getattr(one, "_sock", None) or getattr(one, "_writer", None)]
 
 
 def run_check(check: Check[T]) -> T:
     """Performs the steps of a check on this thread, and returns its result."""
-    result = None
-    while True:
-        try:
-            step = check.send(result)
-        except StopIteration as end:
-            outcome: T = end.value
-            return outcome
-        result = None
-        if isinstance(step, Call):
-            step.wait()
-            continue
-        native, arguments = step.client._native, step.probe.release_arguments
-        hub = _greenlets.current_hub()
-        with contextlib.suppress(FencelockError):
-            if hub is None:
-                result = native.token_action(*arguments) is not None
+    try:
+        step = next(check)
+        while True:
+            try:
+                result = step.send() if isinstance(step, Call) else _search(step)
+            except Exception as error:
+                step = check.throw(error)
             else:
-                result = hub.run(native.begin_token_action, *arguments) is not None
+                step = check.send(result)
+    except StopIteration as end:
+        outcome: T = end.value
+        return outcome
+
+
+def _search(step: Search) -> object:
+    native, hub = step.client._native, _greenlets.current_hub()
+    if hub is None:
+        return native.token_action(*step.arguments)
+    return hub.run(native.begin_token_action, *step.arguments)
 
 
 async def run_check_async(check: Check[T], run_operation: Callable[..., Awaitable[Any]]) -> T:
     """Like `run_check`, in an event loop. `run_operation` awaits an operation of the engine."""
-    result = None
-    while True:
-        try:
-            step = check.send(result)
-        except StopIteration as end:
-            outcome: T = end.value
-            return outcome
-        result = None
-        if isinstance(step, Call):
-            await step.wait_async()
-            continue
-        begin = step.client._native.begin_token_action
-        with contextlib.suppress(FencelockError):
-            result = await run_operation(begin, *step.probe.release_arguments) is not None
+    try:
+        step = next(check)
+        while True:
+            try:
+                if isinstance(step, Call):
+                    result = await _send_async(step)
+                else:
+                    begin = step.client._native.begin_token_action
+                    result = await run_operation(begin, *step.arguments)
+            except Exception as error:
+                step = check.throw(error)
+            else:
+                step = check.send(result)
+    except StopIteration as end:
+        outcome: T = end.value
+        return outcome
+
+
+async def _send_async(call: Call) -> object:
+    """Awaits a call, and closes the connection if the client has opened its first one for it.
+
+    A program may use its client only for locks, and never close it. The connection would then
+    outlive its event loop.
+    """
+    was_unused = not open_connections(call.client)
+    reply = call.send()
+    if inspect.isawaitable(reply):
+        reply = await reply
+    if was_unused and len(opened := open_connections(call.client)) == 1:
+        if opened[0] in getattr(call.client.connection_pool, "_available_connections", ()):
+            # Without `nowait`, another task could take the connection while it closes.
+            await opened[0].disconnect(nowait=True)
+    return reply

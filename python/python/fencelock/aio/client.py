@@ -29,7 +29,8 @@ from fencelock._every import NO_JOB, AsyncDecorator, async_decorator, passes_as_
 from fencelock._locked import P, R, locked_async
 from fencelock._process._credentials import CredentialsFunction, RunCoroutine
 from fencelock._redis._clients import RedisClient
-from fencelock._redis._probes import run_check_async, warn_of_other_keys
+from fencelock._redis._connecting import check_keys, check_open_client
+from fencelock._redis._probes import run_check_async
 from fencelock._transactions import _kept
 from fencelock.aio._credentials import LoopRunner
 from fencelock.aio._entering import Entering
@@ -38,6 +39,7 @@ from fencelock.aio.lease import Lease
 from fencelock.aio.lock import Lock, OnLoss, check_on_loss
 from fencelock.aio.recipes import Election, Job, Locks, run_if_due, run_once
 from fencelock.client import Inspection, to_inspection
+from fencelock.errors import FencelockError
 from fencelock.recipes import once_lock, to_locks
 
 
@@ -138,12 +140,19 @@ def connect(
         recovery_pause=recovery_pause,
         danger_accept_unsafe_server=danger_accept_unsafe_server,
     )
-    return client if check_bool(lazy, "lazy") else Entering(_connect(client, url))
+    if not check_bool(lazy, "lazy"):
+        return Entering(_connect(client, url))
+    check_open_client(url)
+    return client
 
 
 async def _connect(client: Client, given: object) -> Client:
     await run_operation(client._native.begin_connect)
-    await run_check_async(warn_of_other_keys(given, client, is_async=True), run_operation)
+    try:
+        await run_check_async(check_keys(given, client), run_operation)
+    except FencelockError:
+        await client.close()
+        raise
     return client
 
 

@@ -43,19 +43,21 @@ class Lock(SyncDropIn, _LibraryLock):
         - If the lock's key holds another Redis type, such as a hash, `acquire` raises a
           `ResponseError` instead of treating the lock as taken.
         - If you change the address, the database or the login in the client's connection pool, the
-          next acquire follows. Held locks stay where they were taken. Calls that are already
-          waiting, and locks with `renew=True`, keep the old login. To change the settings of a
-          cluster, create a new `RedisCluster`.
-        - The first lock of a pool is read back through the client, on another thread. After a
-          `select()` on the pool, each lock is, and the drop-in follows the pool's connection. To
-          notice such a call, it wraps the library's `select`. Like redis-py's own lock, it can't
-          exclude a holder in a database that the connection has lost.
+          next acquire follows. Held locks stay where they were taken. Call the pool's
+          `disconnect()` and `reset()`, as a client whose connections lead to the old place is
+          refused. A call that is waiting there ends with a `ConnectionError`. Waiting calls, and
+          locks with `renew=True`, keep the old login. For a cluster, create a new `RedisCluster`.
+        - Before the first lock of a pool, the client sets the key `NAME:fl:probe:…`, and fencelock
+          deletes it. That call waits and fails as redis-py's own acquire does, whatever
+          `blocking_timeout` is. If the client has other keys than its settings say, as after
+          `select(3)`, `acquire` raises `InvalidArgumentError`: write `Redis(db=3)`. To notice a
+          later `select()`, the drop-in wraps that method of the library, and then checks each lock.
         - The drop-in never calls `do_acquire`. If you override or patch that method, `acquire`
           raises `InvalidArgumentError`. In tests, patch `fencelock.redis.Lock.acquire` instead of
           `redis.lock.Lock.acquire`.
         - If your client or its wrapper overrides `set` or `execute_command`, as for tracing, the
-          drop-in checks that the override doesn't rename keys. Before each acquire, this check sets
-          and deletes the key `NAME:fl:probe:…`. If the override renames keys, the drop-in refuses
+          drop-in checks that the override doesn't rename keys. It sets the probe before each
+          acquire. If the override renames keys, the drop-in refuses
           to acquire the lock. To use a key prefix, create a fencelock client with that `prefix`,
           and pass it as `client=`. The drop-in then skips the check.
         - If your own script releases the lock, through `lua_release` or `evalsha`, the first waiter
