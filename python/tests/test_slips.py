@@ -45,6 +45,27 @@ def test_a_decorator_is_no_result_and_no_lock(locks: Any) -> None:
             asyncio.run(misuse(decorator))
 
 
+def test_a_lock_is_no_condition(locks: Any) -> None:
+    for client in (locks, fencelock.aio.connect("memory:", lazy=True)):
+        for made in (client.lock("a"), client.lock_all(["a", "b"]), client.election("a")):
+            with pytest.raises(TypeError, match="neither true nor false; write `with"):
+                bool(made)
+    assert fencelock.DistributedLock("a", client=locks)
+    assert fencelock.redis.Lock(redis.Redis(port=1), "a", client=locks)
+
+
+def test_a_class_is_not_decorated(locks: Any) -> None:
+    class Billing:
+        async def __call__(self) -> None: ...
+
+    for client in (locks, fencelock.aio.connect("memory:", lazy=True)):
+        for decorate in (client.lock("a"), client.locked("a")):
+            with pytest.raises(TypeError, match="decorate each method"):
+                decorate(Billing)
+        with pytest.raises(TypeError, match="decorate each method"):
+            client.every("a", HOUR)(type("Billing", (), {}))
+
+
 @pytest.mark.parametrize(
     ("template", "expected"),
     [
@@ -52,13 +73,14 @@ def test_a_decorator_is_no_result_and_no_lock(locks: Any) -> None:
         ("sync-{tenant[0]}-{days:03}-{region!r}", "sync-n-007-'eu'"),
         ("{billing}:{tenant}", "{billing}:north"),
         ("{user:1}:{a.b}:{tenant}", "{user:1}:{a.b}:north"),
+        ("{tenants}:{tenant}", "{tenants}:north"),
         ("{{billing}}:{{{tenant}}}", "{billing}:{north}"),
         (lambda tenant, region: tenant, "north"),
-        *((literal, literal) for literal in ("{billing}:a", "{{tenant}}", "a{", "{lease}")),
+        *((literal, literal) for literal in ("{billing}:a", "{{tenant}}", "a{", "{lease}:a")),
     ],
 )
 def test_every_fills_parameters_and_keeps_hash_tags(
-    locks: fencelock.Client, template: Any, expected: str, caplog: Log
+    locks: fencelock.Client, template: Any, expected: str
 ) -> None:
     names = []
 
@@ -68,7 +90,6 @@ def test_every_fills_parameters_and_keeps_hash_tags(
 
     ran = [sync(tenant, region="eu") for tenant in ("north", "north", "south")]
     assert (names[0], ran) == (expected, [True, False, template != expected])
-    assert not warnings_with("no parameter", caplog)
 
 
 def test_an_async_job_has_a_turn_for_each_name() -> None:
@@ -84,34 +105,49 @@ def test_an_async_job_has_a_turn_for_each_name() -> None:
 
 
 @pytest.mark.parametrize("template", ["sync-{tenent}", "sync-{tenant_id}", "sync-{}", "sync-{0}"])
-def test_a_typo_in_the_name_of_a_job_is_reported(locks: Any, template: str, caplog: Log) -> None:
-    assert locks.every(template, HOUR)(lambda tenant: None)("north")
-    assert warnings_with("did you mean {tenant}?", caplog) == 1
+def test_a_typo_in_the_name_of_a_job_is_refused(locks: Any, template: str) -> None:
+    with pytest.raises(fencelock.InvalidArgumentError, match=r"write \{tenant\}"):
+        locks.every(template, HOUR)(lambda tenant: None)
+    with pytest.raises(fencelock.InvalidArgumentError, match=r"write \{(tenant|kwargs)\}"):
+        locks.every(template, HOUR)(lambda **kwargs: pytest.fail("ran"))(tenant="north")
 
 
+def test_keywords_may_fill_a_field_that_resembles_a_parameter(locks: Any) -> None:
+    sync = locks.every("sync-{tenant_id}", HOUR)(lambda tenant, **more: None)
+    assert [sync("north", tenant_id=number) for number in (1, 1, 2)] == [True, False, True]
+
+
+@pytest.mark.parametrize("template", ["sync-{tenant}", "{billing}:{tenant}"])
 @pytest.mark.parametrize("job", [lambda org: None, lambda *args, **kwargs: None])
-def test_a_turn_that_other_arguments_share_is_reported(locks: Any, job: Any, caplog: Log) -> None:
-    sync = locks.every("sync-{tenant}", HOUR)(job)
-    for tenant, count in (("north", 0), ("north", 0), ("south", 1), ("west", 1)):
-        sync(tenant)
-        assert warnings_with("share one turn", caplog) == count
+def test_a_turn_that_other_arguments_share_is_refused(locks: Any, job: Any, template: str) -> None:
+    sync = locks.every(template, HOUR)(job)
+    assert [sync("north"), sync("north")] == [True, False]
+    with pytest.raises(fencelock.InvalidArgumentError, match="share one turn"):
+        sync("south")
 
 
-def test_a_template_that_nothing_fills_is_reported(locks: Any, caplog: Log) -> None:
-    def settle(number: int) -> object:
-        return locks.inspect("invoice-{number}").holder
+def test_a_leading_hash_tag_serves_any_arguments(locks: Any, caplog: Log) -> None:
+    clean = locks.every("{billing}:cleanup", HOUR)(lambda days: None)
+    assert [clean(days) for days in (1, 2, 3)] == [True, False, False]
+    assert warnings_with("share one turn", caplog) == 1
+
+
+def test_a_template_that_nothing_fills_is_refused(locks: Any) -> None:
+    def settle(number: int) -> None:
+        pytest.fail("the job has run")
 
     async def pay(order: object) -> None: ...
 
     locks.lock("{billing}:all")(settle)
-    assert not warnings_with("not filled in", caplog)
-    for number in range(2):
-        assert locks.lock("invoice-{number}")(settle)(number)
-    fencelock.aio.connect("memory:", lazy=True).lock("order-{order.id}")(pay)
-    assert warnings_with("@client.locked", caplog) == 2
-    assert locks.every("a-{number}", HOUR, functools.partial(settle, 17))
-    assert locks.once("b-{number}", "tick", functools.partial(settle, 17))
-    assert warnings_with("f-string", caplog) == 2
+    with pytest.raises(fencelock.InvalidArgumentError, match=r"@client\.locked"):
+        locks.lock("invoice-{number}")(settle)
+    with pytest.raises(fencelock.InvalidArgumentError, match=r"@client\.locked"):
+        fencelock.aio.connect("memory:", lazy=True).lock("order-{order.id}")(pay)
+    with pytest.raises(fencelock.InvalidArgumentError, match="f-string"):
+        locks.every("a-{number}", HOUR, functools.partial(settle, 17))
+    with pytest.raises(fencelock.InvalidArgumentError, match="f-string"):
+        locks.once("b-{number}", "tick", functools.partial(settle, 17))
+    assert locks.once("b-{number}", "tick", lambda: None)
 
 
 def test_a_timeout_of_minus_one_is_no_limit(locks: Any) -> None:
@@ -129,7 +165,15 @@ def test_lists_as_in_redlock_get_advice(locks: Any) -> None:
     for connect in (fencelock.connect, functools.partial(fencelock.DistributedLock, "a")):
         with pytest.raises(fencelock.InvalidArgumentError, match="not a majority"):
             connect(both)
-    for create in (locks.lock, fencelock.DistributedLock, lambda it: locks.locked(it)(print)):
+    for create in (
+        locks.lock,
+        locks.election,
+        fencelock.DistributedLock,
+        lambda names: locks.locked(names)(print),
+        lambda names: locks.locked(lambda: names)(print)(),
+        lambda names: locks.every(names, HOUR),
+        lambda names: locks.once(names, "tick", print),
+    ):
         with pytest.raises(fencelock.InvalidArgumentError, match="lock_all"):
             create(both)
 
@@ -152,15 +196,12 @@ def test_a_long_name_is_printed_once_before_it_is_refused(locks: Any, template: 
         lambda other, name: fencelock.redis.Lock(other, name, timeout=HOUR),
     ],
 )
-def test_a_prefix_in_a_redis_client_gets_a_warning_and_changes_no_key(
-    url: str, raw: redis.Redis, name: str, caplog: Log, make_lock: Any
-) -> None:
+def test_a_prefix_in_a_redis_client_is_refused(url: str, name: str, make_lock: Any) -> None:
     other = redis.Redis.from_url(f"{url}?prefix=billing:")
-    fencelock.connect(other, prefix="").close()
-    assert not warnings_with("parameter prefix", caplog)
-    with make_lock(other, name):
-        assert raw.exists(name)
-    assert warnings_with("don't exclude those of a URL", caplog) == 1
+    fencelock.connect(other, prefix="billing:").close()
+    for _ in range(2):
+        with pytest.raises(fencelock.InvalidArgumentError, match=r"prefix, .*connect\(url\)"):
+            make_lock(other, name)
 
 
 def test_a_parameter_in_the_prefix_is_named_without_its_value(caplog: Log) -> None:
@@ -169,13 +210,15 @@ def test_a_parameter_in_the_prefix_is_named_without_its_value(caplog: Log) -> No
     assert not warnings_with("secret", caplog)
 
 
-def test_each_other_parameter_in_a_redis_client_is_reported(caplog: Log) -> None:
+def test_each_other_parameter_in_a_redis_client_is_refused() -> None:
     source = (Path(__file__).parents[2] / "core/src/base/url/parameters.rs").read_text()
     own = re.findall(r'"(\w+)"', source.split("OWN_PARAMETERS")[1].split(";")[0])
     assert "min_replicas" in own
     for name in own:
         if not re.search("^(db|prefix|protocol)$|(username|password)$", name):
             other = redis.Redis.from_url(f"redis://a.test?{name}=secret")
-            fencelock.connect(other, lazy=True).close()
-            assert warnings_with(f"parameter {name},", caplog) == 1
-    assert not warnings_with("secret", caplog)
+            with pytest.raises(
+                fencelock.InvalidArgumentError, match=f"parameter {name},"
+            ) as caught:
+                fencelock.connect(other, lazy=True, prefix="billing:")
+            assert "secret" not in str(caught.value)

@@ -9,6 +9,7 @@ from collections.abc import Callable, Coroutine
 from types import MethodType
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 
+from fencelock._arguments._deferred import refuse_class
 from fencelock._arguments._hints import as_decorator
 from fencelock._arguments._options import Duration, check_callback, to_seconds
 from fencelock._arguments._signatures import ShownSignature, read_signature
@@ -67,6 +68,7 @@ class _DecoratedJob(Generic[LockT]):
     def __init__(
         self, create: Callable[[str], LockT], name: LockName, function: Callable[..., object]
     ) -> None:
+        refuse_class(function)
         self._create, self._function = create, function
         self._full = read_signature(function)
         self._shown = ShownSignature.without("lease", function)
@@ -78,11 +80,12 @@ class _DecoratedJob(Generic[LockT]):
         # Wrong arguments fail on every host, and not only on the one whose turn it is.
         given = self._shown.bare.bind(*args, **kwargs).arguments
 
-        def job(lease: Lease | AsyncLease) -> object:
+        def job(_lease: Lease | AsyncLease) -> object:
+            # The underscore keeps a hash tag `{lease}` from counting as an unfilled placeholder.
             if "lease" not in self._full.parameters:
                 return self._function(*args, **kwargs)
             bound = self._full.bind_partial()
-            bound.arguments.update(given, lease=lease)
+            bound.arguments.update(given, lease=_lease)
             bound.apply_defaults()
             return self._function(*bound.args, **bound.kwargs)
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
-from fencelock._arguments._deferred import refuse_deferred_work
+from fencelock._arguments._deferred import refuse_class, refuse_deferred_work
 from fencelock._arguments._hints import as_decorator
 from fencelock._arguments._options import Duration, deferred_kind, timeout_seconds
 from fencelock._arguments._templates import LockName, name_function
@@ -103,6 +103,7 @@ def locked(
     create("name")
 
     def decorate(function: Callable[P, R]) -> Callable[P, R]:
+        refuse_class(function)
         if (kind := deferred_kind(function)) is not None:
             raise TypeError(
                 f"{function!r} is {kind}: the lock would be released before its body runs; for an "
@@ -140,6 +141,7 @@ def locked_async(
     def decorate(
         function: Callable[P, Coroutine[Any, Any, R]],
     ) -> Callable[P, Coroutine[Any, Any, R]]:
+        refuse_class(function)
         kinds = (deferred_kind(function), deferred_kind(inspect.unwrap(function)))
         if "a coroutine function" not in kinds:
             raise TypeError(f"{function!r} is not a coroutine function; decorate an `async def`")

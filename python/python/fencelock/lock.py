@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Never, ParamSpec, TypeVar
 from fencelock import _native
 from fencelock._api._base import LockBase
 from fencelock._arguments import _hints
-from fencelock._arguments._deferred import refuse_deferred_work
+from fencelock._arguments._deferred import refuse_class, refuse_deferred_work
 from fencelock._arguments._options import Duration, deferred_kind, optional_seconds, timeout_seconds
-from fencelock._arguments._templates import warn_if_template
+from fencelock._arguments._templates import refuse_template
 from fencelock._process import _events, _greenlets
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes import _own_waits
@@ -280,9 +280,12 @@ class Lock(LockBase[Lease]):
         Raises:
             TypeError: The function is asynchronous or a generator. The lock would be released
                 before its body runs. If another decorator hides that, the call raises this error.
+                Or it is a class.
+            InvalidArgumentError: The name has one of the function's parameters in braces.
         """
+        refuse_class(function)
         _reject_async_or_generator(function)
-        warn_if_template(self._name, function, _hints.USE_LOCKED)
+        refuse_template(self._name, function, _hints.USE_LOCKED)
 
         @functools.wraps(function)
         def locked(*args: P.args, **kwargs: P.kwargs) -> R:

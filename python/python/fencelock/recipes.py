@@ -7,12 +7,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from itertools import islice
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, NoReturn, Self, TypeVar
 
 from fencelock import _native
 from fencelock._api._base import LeaseBase, LockBase, callback_ids
 from fencelock._api._sets import HeldSet, LeasesBase, LossNotice
 from fencelock._api._watch import Watch
+from fencelock._arguments import _hints
 from fencelock._arguments._deferred import refuse_deferred_work, refuse_unstarted_generator
 from fencelock._arguments._options import (
     Duration,
@@ -24,7 +25,7 @@ from fencelock._arguments._options import (
     timeout_seconds,
 )
 from fencelock._arguments._signatures import read_signature
-from fencelock._arguments._templates import warn_if_template
+from fencelock._arguments._templates import refuse_template
 from fencelock._process import _events, _greenlets
 from fencelock._process._clients import has_cut_off
 from fencelock._process._events import log_extra, logger
@@ -101,6 +102,14 @@ class LocksBase(Generic[LockT]):
         """Merges the leases of a transaction with those of the `_not_lent` locks."""
         rest = iter(others)
         return [lent[index] if index in lent else next(rest) for index in range(len(self._locks))]
+
+    def __bool__(self) -> NoReturn:
+        """Prevents `if client.lock_all(names):`, which would work without the locks.
+
+        Raises:
+            TypeError: Always.
+        """
+        raise _hints.truth_error(repr(self))
 
     def __repr__(self) -> str:
         """Shows the names."""
@@ -347,6 +356,14 @@ class Election:
         self._client = client
         self._lock = lock._for_campaign()
 
+    def __bool__(self) -> NoReturn:
+        """Prevents `if client.election(name):`, with which every candidate would lead.
+
+        Raises:
+            TypeError: Always.
+        """
+        raise _hints.election_truth_error(self._lock.name)
+
     def campaign(self, timeout: Duration | None = None) -> Lease:
         """Waits until this candidate leads.
 
@@ -392,7 +409,11 @@ Job = Callable[[], object] | Callable[[Lease], object]
 
 def job_arguments(job: Callable[..., object], lease: LeaseT) -> tuple[LeaseT, ...]:
     """Returns a job's arguments: the lease, if the job has a parameter."""
-    warn_if_template(lease._lock.name, job, "write the name as an f-string")
+    refuse_template(
+        lease._lock.name,
+        job,
+        "write the name as an f-string. If the braces are a hash tag, give a lambda as the job",
+    )
     try:
         read_signature(job).bind()
     except TypeError:

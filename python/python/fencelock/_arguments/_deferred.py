@@ -29,6 +29,19 @@ def has_kind(function: Callable[..., object], *kinds: str) -> bool:
     return deferred_kind(found) in kinds
 
 
+def refuse_class(function: object) -> None:
+    """Refuses a class as the target of a decorator, which would lock only its constructor.
+
+    Raises:
+        TypeError: `function` is a class.
+    """
+    if isinstance(function, type):
+        raise TypeError(
+            f"{function.__qualname__} is a class, whose methods would run without the lock; "
+            "decorate each method"
+        )
+
+
 def _is_unstarted(generator: AsyncGeneratorType[Any, Any]) -> bool:
     frame = generator.ag_frame
     if frame is None or generator.ag_running:

@@ -73,6 +73,23 @@ def as_decorator(decorate: DecoratorT, misuse: str) -> DecoratorT:
     return cast("DecoratorT", _Decorator(decorate, misuse))
 
 
+def truth_error(subject: str) -> TypeError:
+    """Builds the error for a lock that is used as a condition."""
+    return TypeError(
+        f"{subject}: the object has acquired nothing, and is neither true nor false; write `with "
+        "lock:` or `if lease := lock.try_acquire():`, for several locks `with client.lock_all([a, "
+        "b]):`, and for an optional one `lock is None`"
+    )
+
+
+def election_truth_error(name: str) -> TypeError:
+    """Builds the error for an election that is used as a condition."""
+    return TypeError(
+        f"election {name!r}: the object has not campaigned, and is neither true nor false; write "
+        "`with election.campaign():`, and for an optional one `election is None`"
+    )
+
+
 _SLEEP_HINT = "leave it out: waiters don't poll, as the server notifies the first one in the queue"
 _RAISE_ON_RELEASE_ERROR_HINT = (
     "leave it out: a `with` whose lease was lost always raises LockLostError"
@@ -80,7 +97,8 @@ _RAISE_ON_RELEASE_ERROR_HINT = (
 
 USE_LOCKED: Final = (
     "for a lock for each argument, write @client.locked(…), not @client.lock(…), and as that "
-    "renames the lock, first stop all programs that use it"
+    "renames the lock, first stop all programs that use it. If the braces are a hash tag, write "
+    "them twice in @client.locked(…)"
 )
 """The advice for a `Lock` that decorates a function, and has a template as its name."""
 

@@ -11,7 +11,7 @@ import re
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from string import Formatter
-from typing import Any
+from typing import Any, Final
 
 from fencelock._arguments._names import StrictNameFormatter
 from fencelock._arguments._signatures import read_signature
@@ -20,6 +20,11 @@ from fencelock.errors import InvalidArgumentError
 
 LockName = str | Callable[..., str]
 """A template such as `"invoice-{id}"`, or a function that takes the call's arguments."""
+
+_LEADING_TAG: Final = re.compile(r"\{[^{}]+\}:")
+"""The usual place of a hash tag, where braces are more likely a tag than a placeholder."""
+
+_LITERAL_ADVICE: Final = "If the braces are a hash tag, give a function that returns the name"
 
 
 def name_function(name: LockName, function: Callable[..., object]) -> Callable[..., str]:
@@ -51,29 +56,43 @@ def name_function(name: LockName, function: Callable[..., object]) -> Callable[.
 
 
 def job_name_function(name: LockName, signature: inspect.Signature) -> Callable[..., str]:
-    """Like `name_function`, but a field that names no argument stays, as a hash tag."""
+    """Like `name_function`, but a field that names no argument stays, as a hash tag.
+
+    Raises:
+        InvalidArgumentError: A field resembles a parameter. The returned function raises it if no
+            field is filled, and the calls' arguments differ.
+    """
     if callable(name):
         return name
-    named = _named_parameters(name)
-    for tag in named - signature.parameters.keys():
-        _warn_of_typo(name, tag, signature.parameters)
+    named, parameters = _named_parameters(name), signature.parameters.values()
+    unused = [one.name for one in parameters if one.name not in named]
+    # With `**kwargs`, only a call shows whether it fills a field.
+    takes_keywords = any(one.kind is one.VAR_KEYWORD for one in parameters)
+    if not takes_keywords:
+        _refuse_typos(name, named - signature.parameters.keys(), unused)
     first_call: list[dict[str, Any]] = []
 
     def fill(*args: object, **kwargs: object) -> str:
         values = _values_of(signature, args, kwargs)
+        if takes_keywords and (tags := named - values.keys()):
+            _refuse_typos(name, tags, [one for one in (*unused, *kwargs) if one not in named])
         if not named.isdisjoint(values):
             return _fill(_escape_tags(name, values), values)
         if named:
             values.pop("self", None)
             first_call[:] = first_call or [values]
-            _warn_if_different(name, first_call[0], values)
+            _check_same_arguments(name, first_call[0], values)
         return name
 
     return fill
 
 
-def warn_if_template(name: str, function: Callable[..., object], advice: str) -> None:
-    """Warns if a name that is used literally has a parameter of `function` in braces."""
+def refuse_template(name: str, function: Callable[..., object], advice: str) -> None:
+    """Refuses a name that is used literally, and has a parameter of `function` in braces.
+
+    Raises:
+        InvalidArgumentError: The name is refused.
+    """
     if not (named := _named_parameters(name)):
         return
     function = function.func if isinstance(function, functools.partial) else function
@@ -82,34 +101,42 @@ def warn_if_template(name: str, function: Callable[..., object], advice: str) ->
     except ValueError:  # Python can't read this signature.
         return
     if named:
-        warn_once(
+        raise InvalidArgumentError(
             f"lock {name!r}: {{{min(named)}}} is not filled in, so all calls of "
-            f"{function_name(function)} share this one name; {advice}",
-            name,
+            f"{function_name(function)} would share this one name; {advice}",
+            lock=name,
         )
 
 
-def _warn_of_typo(name: str, tag: str, parameters: Collection[str]) -> None:
-    # Few programs have such a name, so the others don't pay for this import.
-    from difflib import get_close_matches
+def _refuse_typos(name: str, tags: Collection[str], parameters: list[str]) -> None:
+    for tag in sorted(tags):
+        # Few programs have such a name, so the others don't pay for this import.
+        from difflib import get_close_matches
 
-    is_positional = not tag or tag.isdecimal()
-    if meant := list(parameters) if is_positional else get_close_matches(tag, parameters):
-        warn_once(
-            f"job {name!r}: {{{tag}}} is no parameter of the function, so calls with different "
-            f"arguments share one turn; did you mean {{{meant[0]}}}?",
-            name,
-        )
-
-
-def _warn_if_different(name: str, first: dict[str, Any], values: dict[str, Any]) -> None:
-    with suppress(Exception):  # Some values can't be compared, such as NumPy's arrays.
-        if values != first:
-            warn_once(
-                f"job {name!r}: calls with different arguments share one turn, as the braces have "
-                f"none of the parameters {list(values)}; name one, or give a function as the name",
-                name,
+        is_positional = not tag or tag.isdecimal()
+        candidates = [one for one in parameters if one not in ("args", "kwargs")]
+        if meant := parameters if is_positional else get_close_matches(tag, candidates):
+            raise InvalidArgumentError(
+                f"job {name!r}: {{{tag}}} is no parameter of the function, so calls with different "
+                f"arguments would share one turn; write {{{meant[0]}}}. {_LITERAL_ADVICE}",
+                lock=name,
             )
+
+
+def _check_same_arguments(name: str, first: dict[str, Any], values: dict[str, Any]) -> None:
+    """Refuses a call that would be skipped for an earlier one with other arguments."""
+    is_different = False
+    with suppress(Exception):  # Some values can't be compared, such as NumPy's arrays.
+        is_different = values != first
+    if not is_different:
+        return
+    message = (
+        f"job {name!r}: calls with different arguments share one turn, as the braces have none of "
+        f"the parameters {list(values)}; name one. {_LITERAL_ADVICE}"
+    )
+    if not _LEADING_TAG.match(name) or len(_fields_of(name)) > 1:
+        raise InvalidArgumentError(message, lock=name)
+    warn_once(message, name)
 
 
 def _escape_tags(template: str, parameters: Collection[str]) -> str:

@@ -21,9 +21,9 @@ from typing import (
 
 from fencelock._api._base import ClientBase, LeaseBase, LockBase, OnLost
 from fencelock._arguments import _hints
-from fencelock._arguments._deferred import refuse_deferred_work
+from fencelock._arguments._deferred import refuse_class, refuse_deferred_work
 from fencelock._arguments._options import Duration, optional_seconds, timeout_seconds
-from fencelock._arguments._templates import warn_if_template
+from fencelock._arguments._templates import refuse_template
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes._commits import CommitGuard
 from fencelock._scopes._entries import FrameInfo, find_with_frame
@@ -274,15 +274,17 @@ class Lock(LockBase[Lease]):
 
         Raises:
             TypeError: The function is not asynchronous, or a generator. If another decorator hides
-                that, or does not await the function, the call raises this error.
+                that, or does not await the function, the call raises this error. Or it is a class.
+            InvalidArgumentError: The name has one of the function's parameters in braces.
         """
+        refuse_class(function)
         call = getattr(function, "__call__", None)  # noqa: B004 -- inspects callable objects
         if not (inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(call)):
             raise TypeError(
                 f"{function!r} is not a coroutine function; decorate an `async def`, or acquire "
                 "the lock inside it with `async with`"
             )
-        warn_if_template(self._name, function, _hints.USE_LOCKED)
+        refuse_template(self._name, function, _hints.USE_LOCKED)
 
         @functools.wraps(function)
         async def locked(*args: P.args, **kwargs: P.kwargs) -> R:

@@ -7,10 +7,11 @@ import sys
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import suppress
 from types import TracebackType
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, NoReturn, Self
 
 from fencelock import _native
 from fencelock._api._sets import LeasesBase, LossNotice
+from fencelock._arguments import _hints
 from fencelock._arguments._deferred import refuse_deferred_work, refuse_unstarted_generator
 from fencelock._arguments._options import Duration, check_callback, check_on_lost, timeout_seconds
 from fencelock._process._no_gil import NO_GIL
@@ -271,6 +272,14 @@ class Election:
         """Not for direct use: call `Client.election`."""
         self._client = client
         self._lock = lock._for_campaign()
+
+    def __bool__(self) -> NoReturn:
+        """Prevents `if client.election(name):`, with which every candidate would lead.
+
+        Raises:
+            TypeError: Always.
+        """
+        raise _hints.election_truth_error(self._lock.name)
 
     def campaign(self, timeout: Duration | None = None) -> Entering[Lease]:
         """Waits until this candidate leads. Await the call, or use it in `async with`.
