@@ -329,8 +329,9 @@ def test_connect_refuses_a_selected_database(
         async with opened(library, own_server.port, db=1) as (theirs, _):
             await done((await done(connect(theirs, prefix=prefix))).close())
             await done(theirs.select(3))
-            with refused():
-                await done(connect(theirs, prefix=prefix))
+            for given in (theirs, theirs.connection_pool):
+                with refused():
+                    await done(connect(given, prefix=prefix))
             assert not await done(theirs.keys())
 
     asyncio.run(main())

@@ -11,6 +11,7 @@ import pytest
 import redis
 
 import fencelock
+import fencelock.redis
 from conftest import Server, eventually
 
 CANARY = "canary-pa55word"
@@ -61,6 +62,30 @@ def test_nothing_shows_password_or_token(
     assert CANARY not in text
     assert token.decode() not in text
     assert token.decode().removeprefix("fl1-") not in text
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"127.0.0.1:1,password={CANARY},ssl=True",
+        f"Server=127.0.0.1;Password={CANARY}",
+        f"host=127.0.0.1 password={CANARY}",
+        f"redis:/:{CANARY}@127.0.0.1:1",
+        f"redis//:{CANARY}@127.0.0.1:1",
+    ],
+)
+def test_a_connection_string_is_refused_without_its_password(text: str) -> None:
+    as_host = redis.Redis(host=text, port=1)
+    for create in (
+        lambda: fencelock.connect(text, lazy=True),
+        lambda: fencelock.DistributedLock("a", text),
+        lambda: fencelock.connect(as_host, lazy=True),
+        lambda: fencelock.DistributedLock("a", as_host),
+        lambda: fencelock.redis.Lock(as_host, "a"),
+    ):
+        with pytest.raises(fencelock.InvalidArgumentError) as caught:
+            create()
+        assert CANARY not in "".join(traceback.format_exception(caught.value))
 
 
 def test_wrong_password_is_denied(request: pytest.FixtureRequest) -> None:

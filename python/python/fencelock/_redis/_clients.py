@@ -443,8 +443,8 @@ def _address_from(settings: Settings) -> str:
 def _format_address(host: object, port: object) -> str:
     # For None, the system's resolver returns this machine's addresses.
     host = "localhost" if host is None else host
-    # The host is not shown, as it may be a URL with a password.
-    if not isinstance(host, str) or not host or any(sign in host for sign in ",/?#@"):
+    # The host is not shown, as it may be a URL or a connection string with a password.
+    if not isinstance(host, str) or not host or any(sign in host for sign in ",/?#@=; "):
         raise _unsupported_error(
             "a host that is no name or address", "give it host=NAME, or use from_url"
         )

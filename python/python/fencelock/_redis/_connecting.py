@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from importlib import import_module
 from typing import TYPE_CHECKING
 from weakref import WeakSet
 
@@ -16,6 +17,7 @@ from fencelock._redis._probes import (
     open_connections,
     run_check,
 )
+from fencelock._redis._sending import kind_of
 from fencelock.errors import InvalidArgumentError, UnavailableError
 
 if TYPE_CHECKING:
@@ -32,6 +34,7 @@ def check_keys(given: object, ours: ClientBase) -> Check[None]:
         InvalidArgumentError: The keys differ.
         UnavailableError: The Redis client has open connections, and none has answered.
     """
+    given = _as_client(given)
     if not library_of(given) or not can_call(given, is_async=ours._is_async):
         return check_open_client(given)
     prefix, keys = ours._store[1], Keys.UNPROVEN
@@ -57,15 +60,27 @@ def check_open_client(given: object) -> None:
     Raises:
         FencelockError: The same errors as `check_keys`.
     """
+    given = _as_client(given)
     if library_of(given) and can_call(given, is_async=False):
         run_check(_check_database(given))
 
 
 def check_pool_once(given: object) -> None:
     """Like `check_open_client`, for objects that a program may create for each request."""
-    if open_connections(given) and (pool := source_of(given)) not in _checked_pools:
+    if library_of(given) and (pool := source_of(given)) not in _checked_pools:
         check_open_client(given)
-        _checked_pools.add(pool)
+        if open_connections(pool):
+            _checked_pools.add(pool)
+
+
+def _as_client(given: object) -> object:
+    """Returns a client for a pool that has open connections, and any other value as it is."""
+    library = library_of(given)
+    if library is None or hasattr(given, "connection_pool") or not open_connections(given):
+        return given
+    pool_class: type = given.__class__
+    module = import_module(f"{library}.asyncio" if kind_of(pool_class).is_async else library)
+    return getattr(module, library.capitalize())(connection_pool=given)
 
 
 def _check_database(given: object) -> Check[None]:

@@ -147,8 +147,8 @@ def compare_databases(theirs: Any) -> Check[bool | None]:  # noqa: ANN401
 
 
 def open_connections(client: object) -> list[Any]:
-    """Returns the connections of a client's pool that are connected, whether idle or in use."""
-    pool = getattr(client, "connection_pool", None)
+    """Returns the connections of a pool or its client that are connected, idle or in use."""
+    pool = getattr(client, "connection_pool", client)
     lists = ("_available_connections", "_in_use_connections", "_connections")
     known = {one for name in lists for one in tuple(getattr(pool, name, ()))}
     return [one for one in known if getattr(one, "_sock", None) or getattr(one, "_writer", None)]
