@@ -26,6 +26,9 @@ _HEADER: Final = "fencelock_blocked_by"
 _KEEP: Final = 24 * 3600
 """How many seconds a record lasts. A copy that stays longer in its queue runs again."""
 
+_TIMEOUT: Final = 5
+"""How many seconds to wait for another copy that writes the same record."""
+
 _Record: TypeAlias = Literal["copied", "succeeded"]
 
 
@@ -73,7 +76,15 @@ class Copies:
                 self._write("succeeded", fence)
 
     def _write(self, record: _Record, fence: int) -> None:
-        self._client.once(self._job, f"{record}-{fence}", lambda: None, keep=_KEEP, timeout=5)
+        # A copy's transaction is rolled back, while a success counts only with its commit.
+        self._client.once(
+            self._job,
+            f"{record}-{fence}",
+            lambda: None,
+            keep=_KEEP,
+            timeout=_TIMEOUT,
+            until_commit=record == "succeeded",
+        )
 
     def _exists(self, record: _Record, fence: int) -> bool:
         return bool(self._client.inspect(f"{self._job}@{record}-{fence}:done").holders)
