@@ -95,6 +95,7 @@ NEED_OTHER_LIBRARIES = [
     "test_redis_clients.py",
     "test_redis_lock.py",
     "test_redis_places.py",
+    "test_streams.py",
     "test_tls.py",
     "test_transactions.py",
     "test_typing.py",

@@ -10,7 +10,6 @@ import anyio
 import pytest
 import sqlalchemy
 from fastapi import APIRouter, BackgroundTasks, Depends, FastAPI
-from fastapi.responses import StreamingResponse
 from sqlalchemy.orm import Session
 
 import fencelock
@@ -249,22 +248,6 @@ def test_the_commit_of_sqlalchemy_decides_the_response(
         rows = len(connection.exec_driver_sql("SELECT * FROM paid").all())
     engine.dispose()
     assert (status, rows) == ((200, 1) if first == "commit" else (503, 0))
-
-
-def test_a_decorated_handler_that_streams_a_generator_gets_one_warning(
-    client: fencelock.Client, caplog: pytest.LogCaptureFixture
-) -> None:
-    async def stream() -> AsyncIterator[str]:
-        yield "a"
-
-    def export(content: Any) -> StreamingResponse:
-        return StreamingResponse(content)
-
-    for index, content in enumerate((["a"], stream(), (row for row in "a"))):
-        export.__qualname__ = f"export_{index}"
-        for _ in range(2):
-            assert client.locked("a")(export)(content).status_code == 200
-        assert caplog.text.count("take the lock in the generator, and set max_hold") == index
 
 
 def test_misuse_of_the_dependency_gets_advice(url: str) -> None:

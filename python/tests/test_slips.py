@@ -61,7 +61,7 @@ def test_a_class_is_not_decorated(locks: Any) -> None:
     for client in (locks, fencelock.aio.connect("memory:", lazy=True)):
         for decorate in (client.lock("a"), client.locked("a")):
             with pytest.raises(TypeError, match="decorate each method"):
-                decorate(Billing)
+                decorate(Billing)  # type: ignore[arg-type]
         with pytest.raises(TypeError, match="decorate each method"):
             client.every("a", HOUR)(type("Billing", (), {}))
 

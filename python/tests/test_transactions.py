@@ -8,10 +8,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
-import os
 import sys
 import threading
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -23,7 +22,7 @@ import sqlalchemy
 from asgiref.sync import SyncToAsync, async_to_sync, sync_to_async
 from django.core.handlers.base import BaseHandler
 from django.db import IntegrityError, connection, transaction
-from django.http import FileResponse, HttpResponse, StreamingHttpResponse
+from django.http import HttpResponse
 from django.test import RequestFactory, TestCase
 from django.utils.decorators import method_decorator
 from django.views import View
@@ -299,27 +298,6 @@ def test_sqlalchemy_does_not_commit_after_a_loss(
     work(False)
     engine.dispose()
     assert committed() == 1
-
-
-def test_a_view_that_streams_a_generator_gets_one_warning(
-    client: fencelock.Client, caplog: pytest.LogCaptureFixture
-) -> None:
-    def rows() -> Iterator[str]:
-        yield "a"
-
-    async def stream() -> AsyncIterator[str]:
-        yield "a"
-
-    def export(content: Any) -> Any:
-        return StreamingHttpResponse(content())
-
-    for index, content in enumerate((lambda: ["a"], rows, stream)):
-        export.__qualname__ = f"export_{index}"
-        for decorate in (client.locked("a"), client.lock("a")):
-            assert decorate(export)(content).status_code == 200
-            with open(os.devnull, "rb") as file:
-                decorate(FileResponse)(file)
-            assert caplog.text.count("take the lock in the generator") == index
 
 
 @pytest.mark.parametrize("method", ["post", "dispatch"])

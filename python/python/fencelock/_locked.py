@@ -13,6 +13,7 @@ from fencelock._arguments._hints import as_decorator
 from fencelock._arguments._options import Duration, deferred_kind, timeout_seconds
 from fencelock._arguments._templates import LockName, name_function
 from fencelock._scopes._commits import CommitGuard
+from fencelock._scopes._streams import hold_for_response
 from fencelock.errors import NotHeldError
 from fencelock.lease import Lease
 
@@ -121,6 +122,8 @@ def locked(
                     result = function(*args, **kwargs)
                 finally:
                     _sync_lease.reset(token)
+                if result is not None:
+                    hold_for_response(result, lease)
             refuse_deferred_work(function, result, strict=True)
             return result
 
@@ -156,6 +159,8 @@ def locked_async(
                         result = await function(*args, **kwargs)
                 finally:
                     _async_lease.reset(token)
+                if result is not None:
+                    hold_for_response(result, lease)
             refuse_deferred_work(function, result)
             return result
 

@@ -356,8 +356,8 @@ class Client(ClientBase):
 
         Lock names:
             `client.locked` and the `every` decorator insert arguments into a name template.
-            `client.lock` takes the name literally. If you put `@client.lock("order-{id}")` on a
-            function with the parameter `id`, fencelock warns you that `{id}` won't be replaced.
+            `client.lock` takes the name literally, so `@client.lock("order-{id}")` refuses a
+            function with the parameter `id`.
 
             Equal arguments must produce the same lock name in every process. Arguments are
             converted to text with `format`, and a dict's keys are sorted first. fencelock refuses
@@ -370,18 +370,17 @@ class Client(ClientBase):
             `{price:.2f}`.
 
         Work that would run after the release:
-            `client.locked` raises a `TypeError` if it decorates a generator. The synchronous
+            `client.locked` raises a `TypeError` for a generator or a class. The synchronous
             `client.locked` also refuses an `async def`. Write `@client.locked` directly above the
             function, because a decorator in between can hide a generator or an `async def`. The
             only exception is a decorator that commits a transaction.
 
-            A streaming response in Django or Starlette runs its generator after the lock is
-            released. If a locked function returns such a response, fencelock warns once. In
-            FastAPI, use `fencelock.fastapi.locked`, which releases the lock when the HTTP client
-            disconnects. In other frameworks, acquire the lock inside the generator, and set
-            `max_hold`. If the HTTP client disconnects, the framework might leave your generator
-            suspended. Without `max_hold`, the lock then stays held until the generator is
-            garbage-collected.
+            If the function returns a streaming response of Django or Starlette with a generator,
+            the lock lasts until the response is closed, and a loss ends the stream with
+            `LockLostError`. A slow HTTP client then blocks others, so set `max_hold`, or build a
+            response that needs no lock outside the function. If the generator takes the same lock,
+            the function's hold ends there. In other frameworks, acquire the lock inside the
+            generator, and set `max_hold`, as a disconnect can leave the generator suspended.
 
             The lock doesn't cover a task or a future that the function starts. The synchronous
             `client.locked` raises a `TypeError` if the function returns a task or a future. The

@@ -129,6 +129,9 @@ class Lease(LeaseBase):
 
     def _release_at_scope_end(self) -> None:
         """Releases the lease at the end of its scope. Waits only if `confirm_release` is on."""
+        if self._is_streamed:
+            self._is_streamed = False
+            return
         if not self._lock._options.confirm_release:
             if _kept.finders and _kept.keep(self):
                 return

@@ -16,7 +16,7 @@ from fencelock._arguments._options import Duration, deferred_kind, optional_seco
 from fencelock._arguments._templates import refuse_template
 from fencelock._process import _events, _greenlets
 from fencelock._process._no_gil import NO_GIL
-from fencelock._scopes import _own_waits
+from fencelock._scopes import _own_waits, _streams
 from fencelock._scopes._commits import CommitGuard
 from fencelock._scopes._entries import FrameInfo
 from fencelock._scopes._own_waits import explain_own_wait, has_acquired
@@ -119,6 +119,8 @@ class Lock(LockBase[Lease]):
 
     def _take(self, limit: float | None, caller_id: CallerId | None) -> Lease:
         """Like `_acquire`, but dropping the lease releases it unless `has_reached_caller`."""
+        if _streams.returned.get():
+            _streams.make_way(self)
         if not (_kept.finders and (transactions := _kept.find_open())):
             return self._take_new(limit, caller_id)
         if (lease := self._take_kept(transactions, caller_id)) is not None:
@@ -196,6 +198,8 @@ class Lock(LockBase[Lease]):
         """Like `_take`, but makes a single attempt."""
         if _events.started_generation != _native.fork_generation():
             _events.start()
+        if _streams.returned.get():
+            _streams.make_way(self)
         if _kept.finders and (lease := self._take_kept(_kept.find_open(), caller_id)) is not None:
             return lease
         hub = _greenlets.current_hub()
@@ -291,6 +295,8 @@ class Lock(LockBase[Lease]):
         def locked(*args: P.args, **kwargs: P.kwargs) -> R:
             with self as lease, CommitGuard(lease):
                 result = function(*args, **kwargs)
+                if result is not None:
+                    _streams.hold_for_response(result, lease)
             refuse_deferred_work(function, result)
             return result
 

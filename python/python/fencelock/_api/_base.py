@@ -362,9 +362,11 @@ class LeaseBase(metaclass=_hints.HintedMeta):
     )
 
     _display_name: ClassVar[str]
-    # These two are in `__dict__` once they are set, so that other leases don't pay for them.
+    # These are in `__dict__` once they are set, so that other leases don't pay for them.
     _was_kept = False
     """Whether a transaction has ever kept the lease."""
+    _is_streamed = False
+    """Whether a streaming response releases the lease, instead of the scope that is ending."""
     _job: PendingJob | None = None
     """The last run of a job that has finished under this lease."""
 

@@ -14,7 +14,6 @@ from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import TYPE_CHECKING, Any, Final, TypeGuard
 
 from fencelock._arguments._options import deferred_kind
-from fencelock._arguments._warnings import function_name, warn_once
 
 if TYPE_CHECKING:
     import asyncio
@@ -42,7 +41,7 @@ def refuse_class(function: object) -> None:
         )
 
 
-def _is_unstarted(generator: AsyncGeneratorType[Any, Any]) -> bool:
+def is_unstarted(generator: AsyncGeneratorType[Any, Any]) -> bool:
     frame = generator.ag_frame
     if frame is None or generator.ag_running:
         return False
@@ -61,7 +60,7 @@ def _is_own_body(function: Callable[..., object], result: object) -> bool:
         return is_new and has_kind(function, "a generator function")
     return (
         isinstance(result, AsyncGeneratorType)
-        and _is_unstarted(result)
+        and is_unstarted(result)
         and has_kind(function, "an async generator function")
     )
 
@@ -84,31 +83,6 @@ def _may_run_later(function: Callable[..., object], result: object) -> bool:
     )
 
 
-def _streams_generator(result: object) -> bool:
-    """Whether `result` is a response of Django or Starlette that has yet to run a generator."""
-    django, starlette = sys.modules.get("django.http"), sys.modules.get("starlette.responses")
-    response: Any = result
-    if isinstance(result, getattr(django, "StreamingHttpResponse", ())):
-        if getattr(result, "file_to_stream", None) is not None:
-            return False
-        content = response._iterator
-    elif isinstance(result, getattr(starlette, "StreamingResponse", ())):
-        content = response.body_iterator
-    else:
-        return False
-    if isinstance(content, AsyncGeneratorType):
-        if content.ag_frame is None or not _is_unstarted(content):
-            return False
-        if content.__name__ != "iterate_in_threadpool":
-            return True
-        # Starlette wraps every synchronous content in this generator, also a list or a file.
-        content = content.ag_frame.f_locals.get("iterator")
-    return (
-        isinstance(content, GeneratorType)
-        and inspect.getgeneratorstate(content) == inspect.GEN_CREATED
-    )
-
-
 def refuse_unstarted_generator(result: object) -> None:
     """Refuses the result of a periodic job if it is a generator that nothing will run.
 
@@ -118,7 +92,7 @@ def refuse_unstarted_generator(result: object) -> None:
     if isinstance(result, GeneratorType):
         is_new = inspect.getgeneratorstate(result) == inspect.GEN_CREATED
     else:
-        is_new = isinstance(result, AsyncGeneratorType) and _is_unstarted(result)
+        is_new = isinstance(result, AsyncGeneratorType) and is_unstarted(result)
     if is_new:
         raise TypeError(
             f"the job has returned {result!r}, which never ran; loop over it in the job"
@@ -131,18 +105,10 @@ def refuse_deferred_work(
     """Refuses a result that is the function's own body, which would run after the release.
 
     Programs may return a future, a task or some generator on purpose. Only `strict` refuses those.
-    A response that streams a generator gets a warning, as it may only format what was read.
 
     Raises:
         TypeError: The result is refused.
     """
-    if result is not None and _streams_generator(result):
-        warn_once(
-            f"{function_name(function)} has returned a {type(result).__name__} whose generator "
-            "runs after the release; if it needs the lock, take the lock in the generator, and "
-            "set max_hold, as a caller that disconnects can leave the generator suspended with "
-            "the lock; in FastAPI, use fencelock.fastapi.locked instead"
-        )
     if not (_may_run_later if strict else _is_own_body)(function, result):
         return
     advice = "decorate the `async def` itself by a client of fencelock.aio"

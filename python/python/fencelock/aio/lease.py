@@ -214,6 +214,9 @@ class Lease(LeaseBase):
             self._cancellers.append(CancelOnLoss(None, None))
             await self.__aexit__(type(other), other, other.__traceback__)
             raise
+        if self._is_streamed:
+            self._is_streamed = False
+            return
         try:
             if _kept.finders and _kept.keep(self):
                 return

@@ -25,6 +25,7 @@ from fencelock._arguments._deferred import refuse_class, refuse_deferred_work
 from fencelock._arguments._options import Duration, optional_seconds, timeout_seconds
 from fencelock._arguments._templates import refuse_template
 from fencelock._process._no_gil import NO_GIL
+from fencelock._scopes import _streams
 from fencelock._scopes._commits import CommitGuard
 from fencelock._scopes._entries import FrameInfo, find_with_frame
 from fencelock._scopes._tracking import (
@@ -160,6 +161,8 @@ class Lock(LockBase[Lease]):
 
     async def _acquire(self, limit: float | None, caller_id: CallerId | None) -> Lease:
         """Implements `acquire`. With a `caller_id`, it also begins a scope for that caller."""
+        if _streams.returned.get():
+            _streams.make_way(self)
         if not (_kept.finders and (transactions := _kept.find_open())):
             return await self._acquire_new(limit, caller_id)
         if (lease := _kept.lend(transactions, self)) is not None:
@@ -211,6 +214,8 @@ class Lock(LockBase[Lease]):
             BackendError: The server responded with an error.
         """
         limit = optional_seconds(within, "within")
+        if _streams.returned.get():
+            _streams.make_way(self)
         if _kept.finders and (lease := _kept.lend(_kept.find_open(), self)) is not None:
             return lease
         native = await run_operation(self._native.begin_try_acquire, limit)
@@ -291,6 +296,8 @@ class Lock(LockBase[Lease]):
             async with self as lease:
                 with CommitGuard(lease):
                     result = await function(*args, **kwargs)
+                if result is not None:
+                    _streams.hold_for_response(result, lease)
             refuse_deferred_work(function, result)
             return result
 

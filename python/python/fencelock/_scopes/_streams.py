@@ -1,0 +1,174 @@
+"""Keeps the lock of a decorated function until the streaming response that it returns has closed.
+
+Django and Starlette run such a response's generator after the function has returned.
+"""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterator
+from contextlib import aclosing, closing, contextmanager, suppress
+from contextvars import ContextVar
+from types import AsyncGeneratorType, GeneratorType
+from typing import TYPE_CHECKING, Any, Final
+from weakref import ref
+
+from fencelock._arguments._deferred import is_unstarted
+from fencelock._scopes._tracking import end_scope
+from fencelock._transactions import _kept
+from fencelock.errors import NotHeldError
+
+if TYPE_CHECKING:
+    from fencelock._api._base import LeaseBase, LockBase
+
+_END: Final = object()
+
+returned: ContextVar[tuple[ref[_Stream], ...]] = ContextVar("fencelock_streams", default=())
+"""The streams that were returned to the caller, or whose generator the caller is in."""
+
+
+class _Stream:
+    """Owns a lease for a response. Dropping it releases the lease, as middleware may do that."""
+
+    def __init__(self, lease: LeaseBase) -> None:
+        self.lease = lease
+        self.is_open = True
+        self._is_in_step = False
+        self._has_passed_lock_on = False
+
+    def end(self) -> None:
+        """Releases the lease without waiting, as the caller may be an event loop or a finalizer."""
+        if self.is_open:
+            self.is_open = False
+            with suppress(NotHeldError):
+                _kept.give_back([self.lease])
+
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        if not is_finalizing():
+            self.end()
+
+    def make_way(self) -> None:
+        """Ends the hold. If the generator has asked for the lock, it goes on under its own."""
+        self._has_passed_lock_on = self._is_in_step
+        self.end()
+
+    @contextmanager
+    def _step(self) -> Iterator[None]:
+        """Surrounds the generator's work on one chunk, which begins only under the lock."""
+        if self.is_open:
+            self.lease.check()
+        elif not self._has_passed_lock_on:
+            raise NotHeldError(
+                f"lock {self.lease.name!r}: the streaming response has given it up, as its caller "
+                "has asked for it again; read or close the response first",
+                lock=self.lease.name,
+            )
+        token, self._is_in_step = returned.set((*returned.get(), ref(self))), True
+        try:
+            yield
+        finally:
+            self._is_in_step = False
+            # The garbage collector may close the generator in another context.
+            with suppress(ValueError):
+                returned.reset(token)
+
+    def chunks(self, content: Generator[object]) -> Generator[object]:
+        try:
+            with closing(content):
+                while True:
+                    with self._step():
+                        chunk = next(content, _END)
+                    if chunk is _END:
+                        return
+                    yield chunk
+        finally:
+            self.end()
+
+    async def chunks_async(self, content: AsyncGenerator[object]) -> AsyncGenerator[object]:
+        try:
+            async with aclosing(content):
+                while True:
+                    with self._step():
+                        chunk = await anext(content, _END)
+                    if chunk is _END:
+                        return
+                    yield chunk
+        finally:
+            self.end()
+
+
+def make_way(lock: LockBase[Any]) -> None:
+    """Ends the hold of a stream that only the caller could finish, before it acquires that lock.
+
+    A generator may take the lock itself, and Django's test client leaves a response unread.
+    """
+    keys = {one._key for one in (lock, *lock._others)}
+    for stream in _open_streams():
+        if stream.lease._lock._key in keys:
+            stream.make_way()
+    returned.set(tuple(map(ref, _open_streams())))
+
+
+def _open_streams() -> list[_Stream]:
+    streams = (weak() for weak in returned.get())
+    return [stream for stream in streams if stream is not None and stream.is_open]
+
+
+def hold_for_response(result: object, lease: LeaseBase) -> None:
+    """If a function's result streams a generator, takes the release over from the lease's scope."""
+    django, starlette = sys.modules.get("django.http"), sys.modules.get("starlette.responses")
+    response: Any = result
+    if isinstance(result, getattr(django, "StreamingHttpResponse", ())):
+        is_file = getattr(response, "file_to_stream", None) is not None
+        if not is_file and _has_work_left(response._iterator) and lease.is_held():
+            stream = _take_over(lease)
+            chunks = stream.chunks_async if response.is_async else stream.chunks
+            response.streaming_content = chunks(response._iterator)
+            response._resource_closers.append(stream.end)
+    elif isinstance(result, getattr(starlette, "StreamingResponse", ())):
+        if _has_work_left(response.body_iterator) and lease.is_held():
+            _hold_in_starlette(response, _take_over(lease))
+
+
+def _has_work_left(content: object) -> bool:
+    """Whether a response's content is a generator that has not begun, unlike a list or a file."""
+    if isinstance(content, AsyncGeneratorType):
+        if content.ag_frame is None or not is_unstarted(content):
+            return False
+        if content.__name__ != "iterate_in_threadpool":
+            return True
+        # Starlette wraps every synchronous content in this generator.
+        content = content.ag_frame.f_locals.get("iterator")
+    return (
+        isinstance(content, GeneratorType)
+        and inspect.getgeneratorstate(content) == inspect.GEN_CREATED
+    )
+
+
+def _take_over(lease: LeaseBase) -> _Stream:
+    # The caller's transaction must keep the lease, too, and lends it to the stream.
+    if _kept.finders and (transactions := _kept.find_open()) and _kept.keep(lease, transactions):
+        _kept.lend(transactions, lease._lock)
+    end_scope(lease)
+    stream = _Stream(lease)
+    lease._is_streamed = True
+    returned.set(tuple(map(ref, (*_open_streams(), stream))))
+    return stream
+
+
+def _hold_in_starlette(response: Any, stream: _Stream) -> None:  # noqa: ANN401
+    """Starlette does not close the generator when its HTTP client disconnects, so this does."""
+    body = response.body_iterator = stream.chunks_async(response.body_iterator)
+    # A bound method would make a cycle, which delays the release of a dropped response.
+    inner, weak = vars(response).get("stream_response"), ref(response)
+    method = type(response).stream_response
+
+    async def stream_response(send: Callable[..., Awaitable[None]]) -> None:
+        try:
+            async with aclosing(body):
+                await (method(weak(), send) if inner is None else inner(send))
+        finally:
+            stream.end()
+
+    response.stream_response = stream_response
