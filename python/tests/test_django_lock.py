@@ -45,6 +45,8 @@ settings.configure(CACHES={
     "async": cache(
         "django_valkey.async_cache.cache.AsyncValkeyCache",
         "fencelock.django.valkey.AsyncDefaultClient",
+        # django-valkey keeps one pool for each URL, and the other cache's pool is synchronous.
+        LOCATION=f"{url}?socket_timeout=60",
     ),
     "memory": cache(REDIS, "fencelock.django.redis.DefaultClient", FENCELOCK_CLIENT=memory),
     "renewed": cache(REDIS, "fencelock.django.redis.DefaultClient", FENCELOCK_RENEW=True),

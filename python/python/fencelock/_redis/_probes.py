@@ -150,7 +150,9 @@ def open_connections(client: object) -> list[Any]:
     """Returns the connections of a pool or its client that are connected, idle or in use."""
     pool = getattr(client, "connection_pool", client)
     lists = ("_available_connections", "_in_use_connections", "_connections")
-    known = {one for name in lists for one in tuple(getattr(pool, name, ()))}
+    # The pool of a mock has no real lists.
+    groups = (getattr(pool, name, None) for name in lists)
+    known = {one for group in groups if isinstance(group, (list, set)) for one in tuple(group)}
     return [one for one in known if getattr(one, "_sock", None) or getattr(one, "_writer", None)]
 
 
