@@ -5,12 +5,14 @@ import gc
 import queue
 import threading
 from collections.abc import Callable, Iterator
+from typing import Any
 
 import pytest
 import redis
 
 import fencelock
-from conftest import HANG_LIMIT, SHORT_TTL, Server, eventually, wait_for_renewal
+from conftest import HANG_LIMIT, SHORT_TTL, Program, Server, eventually, wait_for_renewal
+from fencelock._process._clients import live_clients
 
 
 def test_check_distinguishes_released_from_lost(
@@ -175,22 +177,54 @@ def _drop_in_a_cycle(lock: fencelock.Lock) -> None:
 
 
 @pytest.mark.parametrize("drop", [_drop, _drop_in_a_cycle])
-def test_discarded_lease_warns_and_does_not_unlock(
-    client: fencelock.Client,
+@pytest.mark.parametrize("keeps_client", [True, False])
+def test_a_discarded_lease_warns_and_lasts_until_its_client_closes(
+    url: str,
     name: str,
-    raw: redis.Redis,
+    raw: Any,
     caplog: pytest.LogCaptureFixture,
     drop: Callable[[fencelock.Lock], None],
+    keeps_client: bool,
 ) -> None:
+    clients = [fencelock.connect(url, prefix=name)]
     with pytest.warns(ResourceWarning, match=name):
-        drop(client.lock(name, ttl=SHORT_TTL))
-    assert raw.exists(name)
+        drop((clients[0] if keeps_client else clients.pop()).lock(name, ttl=SHORT_TTL))
+    gc.collect()
+    for _ in range(2):
+        assert raw.pexpire(name * 2, 600_000)
+        eventually(lambda: raw.pttl(name * 2) <= 1000 * SHORT_TTL, "a renewal")
+    eventually(lambda: "discarded" in caplog.text, "the line in the log")
+    (client,) = (one for one in live_clients if one._store[1] == name)
+    client._native.close()
+    assert not raw.exists(name * 2)
+
+
+def test_a_discarded_lease_without_renewal_expires(client: fencelock.Client, name: str) -> None:
+    with pytest.warns(ResourceWarning, match=name):
+        _drop(client.lock(name, ttl=SHORT_TTL, renew=False))
+    eventually(lambda: not client.inspect(name).holders, "the expiry")
+
+
+DISCARDS_ALL = """
+import gc, sys, warnings, fencelock
+warnings.simplefilter("ignore", ResourceWarning)
+cycle = [fencelock.connect().lock(sys.argv[1], ttl=600).acquire()]
+cycle.append(cycle)
+del cycle
+gc.collect()
+print("collected", flush=True)
+sys.stdin.read()
+"""
+
+
+def test_a_lease_that_is_discarded_with_its_client_lasts_until_the_exit(
+    program: Callable[[str], Program], client: fencelock.Client, name: str
+) -> None:
+    running = program(DISCARDS_ALL)
+    running.expect("collected")
     assert client.lock(name).try_acquire() is None
-    eventually(lambda: not raw.exists(name), "the end of the discarded lease")
-    eventually(
-        lambda: any("discarded" in record.getMessage() for record in caplog.records),
-        "the line in the log",
-    )
+    assert running.end() == (0, "")
+    assert not client.inspect(name).holders
 
 
 def test_discarding_a_lease_does_not_replace_the_pending_exception(

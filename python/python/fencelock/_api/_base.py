@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import sys
 import time
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, NoReturn, Self, TypeVar, cast
@@ -21,7 +22,7 @@ from fencelock._arguments._options import (
     optional_seconds,
 )
 from fencelock._process import _events, _greenlets, _workers
-from fencelock._process._clients import live_clients
+from fencelock._process._clients import keep_for_leases, live_clients
 from fencelock._process._credentials import (
     CredentialsFunction,
     CredentialSource,
@@ -68,6 +69,11 @@ class ClientBase(metaclass=_hints.HintedMeta):
         live_clients.add(self)
         _events.start()
         _workers.register_finalizer()
+
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        # `is_finalizing` is a default value, as the exit may have cleared the modules.
+        if not is_finalizing() and hasattr(self, "_credentials"):
+            keep_for_leases(self)
 
     @classmethod
     def _open(

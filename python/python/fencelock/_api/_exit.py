@@ -6,7 +6,7 @@ import atexit
 import threading
 
 from fencelock import client
-from fencelock._process import _clients, _events, _leases, _workers
+from fencelock._process import _clients, _events, _workers
 
 
 def _silence_daemon_threads() -> None:
@@ -52,8 +52,9 @@ class _ExitHandler:
         _events.run_exit_hooks()
         if _workers.will_be_joined():
             # A `multiprocessing` worker that waits for one of our leases would block the exit.
-            for lease in _leases.find_all_held():
-                lease._lock._client._native.close()
+            for live in list(_clients.live_clients):
+                if _clients.holds_locks(live):
+                    live._native.close()
 
     def __del__(self) -> None:
         # A new `multiprocessing` worker drops the handlers uncalled and keeps running: don't close

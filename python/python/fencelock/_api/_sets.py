@@ -74,7 +74,7 @@ class LossNotice:
     """Passes each loss of a set to one `on_lost` callback.
 
     The event thread or an event loop keeps this object, which must not keep the set alive: a
-    discarded set would be renewed for ever.
+    discarded set would never be reported.
 
     Attributes:
         watch: Collects the losses.

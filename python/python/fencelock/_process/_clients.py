@@ -14,8 +14,33 @@ if TYPE_CHECKING:
 live_clients: WeakSet[ClientBase] = WeakSet()
 """Every client, to be closed at the interpreter's exit."""
 
+_kept_clients: set[ClientBase] = set()
+"""The clients that the program has dropped while they had leases."""
+
 has_shut_down = False
 """Whether the exit has closed the clients, or is closing them. All exit handlers have run then."""
+
+
+def holds_locks(client: ClientBase) -> bool:
+    """Whether a client has a lease, also one that the garbage collector has found."""
+    return client._native.has_leases() or client._native.has_forgotten_leases()
+
+
+def keep_for_leases(client: ClientBase) -> None:
+    """Revives a collected client that has leases, as its end would release them under their work.
+
+    The program may have kept neither, as in `if connect().lock(name).try_acquire():`.
+    """
+    if not holds_locks(client):
+        return
+    _kept_clients.difference_update(
+        [kept for kept in _kept_clients.copy() if not holds_locks(kept)]
+    )
+    _kept_clients.add(client)
+    # The collector of cycles has cleared the weak references already.
+    live_clients.add(client)
+    if client._credentials is not None:
+        client._credentials.register()
 
 
 def has_cut_off(error: FencelockError) -> bool:

@@ -51,6 +51,10 @@ class CredentialSource:
             )
         self._function, self._run_coroutine = function, run_coroutine
         self.id = next(_ids)
+        self.register()
+
+    def register(self) -> None:
+        """Lets the engine's requests find this object for as long as it lives."""
         _sources[self.id] = self
 
     def answer(self, request: _native.CredentialsRequest) -> None:

@@ -32,7 +32,7 @@ class ThreadLeases:
 
     Attributes:
         by_lock: The leases of each lock, which may have ended. They are weak references, so that a
-            lease that the program discards is collected, and expires.
+            lease that the program discards is collected, and reported.
         has_task_scopes: Whether a task of this thread has ever entered a scope.
         is_secondary: Whether the thread is not the main thread, and so may outlive it.
     """

@@ -46,8 +46,9 @@ class Lease(LeaseBase):
     If the lease is lost, the block is cancelled and raises `LockLostError`, unless the lock has
     `on_loss="event"`.
 
-    A lease that is garbage-collected while held is *not* released. Its renewal stops, a
-    `ResourceWarning` and the log name the lock, and the lease expires at its deadline.
+    A lease that is garbage-collected while held is *not* released, as its work may go on. It is
+    renewed until its client is closed or the program ends, and a `ResourceWarning` and the log name
+    the lock. With `renew=False`, it expires.
 
     Examples:
         >>> import asyncio

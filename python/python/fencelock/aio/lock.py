@@ -135,7 +135,7 @@ class Lock(LockBase[Lease]):
                 instead.
 
         Returns:
-            The lease. Keep it: a discarded lease is not renewed, and expires.
+            The lease. Keep it: a discarded lease stays held until its client is closed.
 
         Raises:
             AcquireTimeoutError: The wait timed out while another client still held the lock.
