@@ -68,6 +68,7 @@ def test_nothing_shows_password_or_token(
     "text",
     [
         f"127.0.0.1:1,password={CANARY},ssl=True",
+        f"rediss://127.0.0.1:1,password={CANARY},ssl=True",
         f"Server=127.0.0.1;Password={CANARY}",
         f"host=127.0.0.1 password={CANARY}",
         f"redis:/:{CANARY}@127.0.0.1:1",

@@ -205,8 +205,8 @@ def test_a_prefix_in_a_redis_client_is_refused(url: str, name: str, make_lock: A
 
 
 def test_a_parameter_in_the_prefix_is_named_without_its_value(caplog: Log) -> None:
-    with fencelock.connect("memory:?prefix=shop:,password=secret"):
-        eventually(lambda: warnings_with("parameter password is part of the prefix", caplog))
+    with fencelock.connect("memory:?prefix=shop:,tls_key=secret"):
+        eventually(lambda: warnings_with("parameter tls_key is part of the prefix", caplog))
     assert not warnings_with("secret", caplog)
 
 
