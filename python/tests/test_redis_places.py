@@ -57,16 +57,17 @@ def test_a_selected_database_is_refused(
 ) -> None:
     async def main() -> None:
         async with opened(library, own_server.port) as (theirs, _):
-            select = theirs.select
-            if how == "command":
-                select = functools.partial(theirs.execute_command, "SELECT")
-            elif how == "sibling":
-                select = type(theirs)(connection_pool=theirs.connection_pool).select
+            sender = theirs
+            if how == "sibling":
+                sender = type(theirs)(connection_pool=theirs.connection_pool)
             elif how == "override":
                 theirs.execute_command = functools.partial(theirs.execute_command)
             lock = drop_in_of(library)(theirs, "a", TIMEOUT)
             for database in databases:
-                await done(select(database))
+                if how == "command":
+                    await done(sender.execute_command("SELECT", database))
+                else:
+                    await done(sender.select(database))
                 if database:
                     with refused():
                         await done(lock.acquire())
