@@ -53,7 +53,7 @@ class _ExitHandler:
         if _workers.will_be_joined():
             # A `multiprocessing` worker that waits for one of our leases would block the exit.
             for live in list(_clients.live_clients):
-                if _clients.holds_locks(live):
+                if live._native.has_leases():
                     live._native.close()
 
     def __del__(self) -> None:

@@ -21,20 +21,15 @@ has_shut_down = False
 """Whether the exit has closed the clients, or is closing them. All exit handlers have run then."""
 
 
-def holds_locks(client: ClientBase) -> bool:
-    """Whether a client has a lease, also one that the garbage collector has found."""
-    return client._native.has_leases() or client._native.has_forgotten_leases()
-
-
 def keep_for_leases(client: ClientBase) -> None:
-    """Revives a collected client that has leases, as its end would release them under their work.
+    """Revives a collected client that has leases, which need its credentials and the exit's close.
 
     The program may have kept neither, as in `if connect().lock(name).try_acquire():`.
     """
-    if not holds_locks(client):
+    if not client._native.has_leases():
         return
     _kept_clients.difference_update(
-        [kept for kept in _kept_clients.copy() if not holds_locks(kept)]
+        [kept for kept in _kept_clients.copy() if not kept._native.has_leases()]
     )
     _kept_clients.add(client)
     # The collector of cycles has cleared the weak references already.
