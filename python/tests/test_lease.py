@@ -205,6 +205,26 @@ def test_a_discarded_lease_without_renewal_expires(client: fencelock.Client, nam
     eventually(lambda: not client.inspect(name).holders, "the expiry")
 
 
+@pytest.mark.parametrize("drop", [_drop, _drop_in_a_cycle])
+def test_a_discarded_lease_keeps_the_credentials_of_its_client(
+    own_server: Server, drop: Callable[[fencelock.Lock], None]
+) -> None:
+    password = ["old"]
+    admin: Any = redis.Redis.from_url(own_server.url)
+    admin.execute_command("ACL SETUSER app on >old ~* &* +@all")
+    with pytest.warns(ResourceWarning):
+        drop(fencelock.connect(own_server.url, credentials=lambda: ("app", password[0])).lock("a"))
+    gc.collect()
+    password[0] = "new"
+    admin.execute_command("ACL SETUSER app resetpass >new")
+    admin.execute_command("CLIENT KILL USER app")
+    assert admin.pexpire("a", 600_000)
+    eventually(lambda: 0 < admin.pttl("a") <= 10_000, "a renewal")
+    admin.close()
+    (client,) = (one for one in live_clients if f":{own_server.port}/" in one.server)
+    client._native.close()
+
+
 DISCARDS_ALL = """
 import gc, sys, warnings, fencelock
 warnings.simplefilter("ignore", ResourceWarning)

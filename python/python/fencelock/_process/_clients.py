@@ -22,9 +22,10 @@ has_shut_down = False
 
 
 def keep_for_leases(client: ClientBase) -> None:
-    """Revives a collected client that has leases, which need its credentials and the exit's close.
+    """Revives a collected client that has leases, whose renewals need its credentials.
 
-    The program may have kept neither, as in `if connect().lock(name).try_acquire():`.
+    The program may have kept neither, as in `if connect().lock(name).try_acquire():`. The exit
+    of a `multiprocessing` worker also releases only the leases of live clients.
     """
     if not client._native.has_leases():
         return
