@@ -10,7 +10,6 @@ import kotlinx.coroutines.runBlocking
 import java.lang.ref.Cleaner
 import java.time.Duration
 import java.util.Optional
-import java.util.concurrent.ConcurrentHashMap
 import java.util.function.UnaryOperator
 import kotlin.time.toJavaDuration
 import io.github.fencelock.generated.close as closeClient
@@ -22,9 +21,6 @@ import kotlin.time.Duration as KotlinDuration
 
 /** Frees the native handles of objects that were garbage-collected. */
 internal val cleaner: Cleaner = Cleaner.create()
-
-/** The clients that renew a garbage-collected lease. They must not be collected themselves before their close. */
-private val retainedClients: MutableSet<Client> = ConcurrentHashMap.newKeySet()
 
 /** The entry point, which connects to a server. */
 public object Fencelock {
@@ -333,12 +329,6 @@ public open class Client internal constructor(internal val handle: Long, interna
     private fun closeNow(grace: Duration) {
         if (grace > Duration.ZERO) runningJobs.delayClose()
         uninterruptibly { callUniffi { closeClient(handle, grace.toMillis()) } }
-        retainedClients -= this
-    }
-
-    /** Keeps this client from being garbage-collected until its close, unless it has no lease to renew. */
-    internal fun retainIfItHasLeases() {
-        if (callUniffi { hasLeases(handle) }) retainedClients += this
     }
 }
 

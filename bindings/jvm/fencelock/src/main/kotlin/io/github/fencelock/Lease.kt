@@ -49,7 +49,7 @@ public class Lease internal constructor(
     /** The time that the acquire spent in the queue; zero if its first attempt got the lock. */
     public val waited: Duration = readWaited(handle)
 
-    private val state = LeaseState(client, handle, isDropIn)
+    private val state = LeaseState(handle, isDropIn)
     private val cleanable = cleaner.register(this, state)
     private val lossListeners = CopyOnWriteArrayList<(LockLostException) -> Unit>()
     private val isWatched = AtomicBoolean()
@@ -378,7 +378,7 @@ private fun readWaited(lease: Long): Duration =
     Duration.ofNanos(1000 * LongArray(1).also { Native.fencelock_lease_waited_us(lease, it, null) }[0])
 
 /** The part of a lease that the cleaner needs after the [Lease] was garbage-collected. [run] is the cleanup. */
-private class LeaseState(private val client: Client, handle: Long, private val isDropIn: Boolean) : Runnable {
+private class LeaseState(handle: Long, private val isDropIn: Boolean) : Runnable {
     private val native = AtomicLong(handle)
 
     /** The native handle; 0 after a release. */
@@ -402,7 +402,6 @@ private class LeaseState(private val client: Client, handle: Long, private val i
             Native.fencelock_lease_abandon(forgotten, null)
         } else {
             Native.fencelock_lease_forget(forgotten, null)
-            client.retainIfItHasLeases()
         }
         Native.fencelock_lease_free(forgotten)
     }
