@@ -110,16 +110,18 @@ test("using rejects after a loss without waiting for an unresponsive server", as
 });
 
 test("after a loss, using aborts its signal, and an outer lock stays held until the body ends", async () => {
-    const steps: string[] = [];
-    const work = async ({ signal }: Lease) => {
-        await client.forceRelease("inner");
-        await aborted(signal);
-        await turn();
-        steps.push(`the outer lock is taken: ${await server.command("EXISTS outer")}`);
-    };
-    const nested = client.lock("outer", { ttl: LONG_TTL }).using(() => client.lock("inner").using(work));
+    let isOuterHeld = false;
+    const nested = client.lock("outer", { ttl: LONG_TTL }).using((outer) =>
+        client.lock("inner").using(async ({ signal }) => {
+            await client.forceRelease("inner");
+            await aborted(signal);
+            await client.inspect("outer");
+            await turn();
+            isOuterHeld = outer.isHeld();
+        }),
+    );
     await assert.rejects(nested, { name: "LockLostError", lock: "inner" });
-    assert.deepEqual(steps, ["the outer lock is taken: :1"]);
+    assert.ok(isOuterHeld);
 });
 
 test("using and jobs wait for their function after a loss, and report its error as the cause", async () => {
