@@ -142,6 +142,7 @@ CALL(lease_watch, handle, NULL, where)
 CALL(lease_on_lost, handle, on_lost, NULL, where)
 CALL(lease_abandon, handle, where)
 CALL(lease_abandon_for, handle, 1000, where)
+CALL(lease_forget, handle, where)
 CALL(lease_owner_token, handle, &out.token, where)
 CALL(lease_free, handle)
 CALL(event_kind, handle, &out.number, where)
@@ -305,6 +306,7 @@ static const struct export EXPORTS[] = {
     EXPORT(lease_on_lost, LEASE, 0),
     EXPORT(lease_abandon, LEASE, 0),
     EXPORT(lease_abandon_for, LEASE, 0),
+    EXPORT(lease_forget, LEASE, 0),
     EXPORT(lease_owner_token, LEASE, 0),
     EXPORT(lease_free, LEASE, 1),
     EXPORT(event_kind, EVENT, 0),

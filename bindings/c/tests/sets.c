@@ -259,6 +259,22 @@ static void a_fenced_call_checks_every_lock(void) {
   await_all_free();
 }
 
+static void a_forgotten_lease_and_those_that_it_carries_last_until_the_close(void) {
+  fencelock_client *usual = client;
+  client = connected();
+  fencelock_lease *first = acquire_all(client), *none = NULL;
+  OK(fencelock_lease_forget(first, &error));
+  CHECK(fencelock_lease_free(first) == FENCELOCK_OK);
+  for (int i = 0; i < SIZE; i++) {
+    OK(fencelock_try_acquire(client, NAMES[i], FENCELOCK_AUTO_LENGTH, NULL, &none, &error));
+    CHECK(none == NULL);
+  }
+  OK(fencelock_client_close(client, &error));
+  CHECK(fencelock_client_free(client) == FENCELOCK_OK);
+  client = usual;
+  await_all_free();
+}
+
 int main(void) {
   fencelock_client *second = connected();
   client = connected();
@@ -273,6 +289,7 @@ int main(void) {
   a_release_finds_the_loss_of_a_carried_lease();
   a_first_lease_does_not_answer_for_a_taken_one();
   a_detach_releases_the_carried_leases();
+  a_forgotten_lease_and_those_that_it_carries_last_until_the_close();
   a_set_only_refers_to_its_leases();
   a_fenced_call_checks_every_lock();
   CHECK(!fencelock_client_free(client) && !fencelock_client_free(second));

@@ -320,7 +320,7 @@ impl Lease {
     /// false.
     pub(crate) fn leave_at_once(&self, event_loop: Option<&EventLoop>) -> bool {
         let info = &self.handle.info;
-        if info.options.confirm_release && !info.is_sublease || !self.handle.is_active() {
+        if info.confirms && !info.is_sublease || !self.handle.is_active() {
             return self.is_detached.load(Ordering::Acquire);
         }
         fork::detect_closed_descriptors();

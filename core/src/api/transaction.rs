@@ -14,7 +14,7 @@ use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::blocking::{Lease, Lock};
 use crate::client::released;
-use crate::decisions::transactions::{DEFAULT_TIMEOUT, can_serve, cannot_share, timeout_note};
+use crate::decisions::transactions::{DEFAULT_TIMEOUT, check_sharing, timeout_note};
 use crate::native::kept::{self, LockKey};
 use crate::process::engine;
 use crate::process::fork::ProcessLocal;
@@ -86,7 +86,7 @@ impl<L: AsRef<Lease>> Transaction<L> {
     pub fn keep(open: &[&Self], lease: &Arc<L>) -> Result<bool> {
         let handle = &inner(lease).0.handle;
         let Some(key) = LockKey::of_lease(handle) else { return Ok(false) };
-        if !handle.info.options.is_kept_by_transactions() || handle.info.is_done {
+        if handle.info.is_done || !handle.options().is_some_and(|it| it.is_kept_by_transactions()) {
             return Ok(false);
         }
         if let Err(error) = inner(lease).check() {
@@ -132,8 +132,10 @@ impl<L: AsRef<Lease>> Transaction<L> {
         for lease in candidates {
             let handle = &inner(&lease).0.handle;
             check_kept(inner(&lease))?;
-            if !can_serve(&handle.info.options, wanted) {
-                refusal = Some(cannot_share(&handle.info.options, wanted).at(name));
+            // Another thread may have ended the transaction since the check.
+            let Some(options) = handle.options() else { continue };
+            if let Err(error) = check_sharing(&options, wanted) {
+                refusal = Some(error.at(name));
             } else if kept::table().lock().lend(&key, handle) {
                 return Ok(Some(lease));
             }

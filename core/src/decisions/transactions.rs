@@ -6,7 +6,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use super::timeouts::timed_out;
-use crate::base::error::{Error, ErrorKind};
+use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::mode::Mode;
 use crate::base::options::LockOptions;
 
@@ -16,33 +16,28 @@ pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(20);
 /// How many of the kept locks an error names.
 const MAX_SHOWN_NAMES: usize = 10;
 
-/// Whether a lease with the `kept` options gives all that a request with the `wanted` ones asks for.
-pub(crate) fn can_serve(kept: &LockOptions, wanted: &LockOptions) -> bool {
-    obstacle(kept, wanted).is_none()
-}
-
-fn obstacle(kept: &LockOptions, wanted: &LockOptions) -> Option<&'static str> {
-    match kept.mode() {
-        Mode::Shared if wanted.mode() != Mode::Shared => Some("as a reader"),
-        Mode::Slots(_) if wanted.mode() != kept.mode() => Some("as one of several slots"),
-        _ if kept.min_replicas < wanted.min_replicas => Some("with a smaller min_replicas"),
+/// Fails unless a lease with the `kept` options gives all that a request with the `wanted` ones asks
+/// for. Any other request would wait for its own transaction.
+pub(crate) fn check_sharing(kept: &LockOptions, wanted: &LockOptions) -> Result<()> {
+    let (how, remedy) = match kept.mode() {
+        Mode::Shared if wanted.mode() != Mode::Shared => ("as a reader", "take the writer first"),
+        Mode::Slots(_) if wanted.mode() != kept.mode() => {
+            ("as one of several slots", "give all requests the same slots")
+        }
+        _ if kept.min_replicas < wanted.min_replicas => {
+            ("with a smaller min_replicas", "give all requests the same min_replicas")
+        }
         // Only a job's own acquire has looked at its done marker.
-        _ if wanted.is_job() && !kept.is_job() => Some("as a plain lock, not as a job"),
-        _ => None,
-    }
-}
-
-/// The error of a request that would wait for a lease which its own transaction keeps.
-pub(crate) fn cannot_share(kept: &LockOptions, wanted: &LockOptions) -> Error {
-    let how = obstacle(kept, wanted).unwrap_or_default();
-    Error::new(
-        ErrorKind::WouldDeadlock,
-        format!(
-            "this transaction keeps the lock {how} until it ends, so the request would wait for itself"
-        ),
-        "take the lock in the stronger way first, or turn until_commit off for the earlier request \
-         if it protects no rows",
-    )
+        _ if wanted.is_job() && !kept.is_job() => {
+            ("as a plain lock", "give the job a name of its own")
+        }
+        _ => return Ok(()),
+    };
+    let what = format!(
+        "this transaction keeps the lock {how} until it ends, and this request can't share that \
+         lease; {remedy}, or turn until_commit off for the earlier request if it protects no rows"
+    );
+    Err(Error::new(ErrorKind::WouldDeadlock, what, ""))
 }
 
 /// The error of a wait without a timeout, for a lock that a transaction of this process keeps.

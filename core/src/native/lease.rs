@@ -11,6 +11,7 @@ use super::session::{Caller, Session, State};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason, Result};
 use crate::base::ids::LeaseId;
+use crate::base::options::LockOptions;
 use crate::client::{Client, Command, LeaseInfo, Lock, Route, released};
 use crate::process::event_loop::EventLoop;
 use crate::process::fork::{self, ProcessLocal};
@@ -189,6 +190,11 @@ impl LeaseHandle {
     /// Fails with `Lost` or `NotHeld` unless the lease is held.
     pub(crate) fn check(&self) -> Result<()> {
         self.test(Client::check)
+    }
+
+    /// The options with which the lease was acquired; `None` once it is released.
+    pub(crate) fn options(&self) -> Option<Arc<LockOptions>> {
+        self.session().ok()?.state().client.options_of(self.id)
     }
 
     /// The time until the lease ends if it is not renewed.

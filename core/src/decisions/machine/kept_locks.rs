@@ -1,8 +1,12 @@
 //! Ends the waits for a lock that a database transaction of this process keeps for too long.
 
+use std::sync::Arc;
+
 use super::Machine;
 use super::attempts::Caller;
 use crate::base::clock::Moment;
+use crate::base::ids::LeaseId;
+use crate::base::options::LockOptions;
 use crate::decisions::attempt::WaitLimit;
 use crate::decisions::transactions::{DEFAULT_TIMEOUT, kept_too_long};
 
@@ -31,6 +35,11 @@ impl Machine {
             let Some(acquire) = self.cancel_acquire(caller) else { continue };
             self.report_outcome(caller, &acquire, Err(kept_too_long(now.since(acquire.since))));
         }
+    }
+
+    /// The options with which a lease was acquired; `None` once its id is invalid.
+    pub(crate) fn options_of(&self, lease: LeaseId) -> Option<Arc<LockOptions>> {
+        self.leases.lock(lease).map(|lock| lock.options.clone())
     }
 
     /// Whether a lease is held, even one that the program has forgotten.
