@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import uuid
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
@@ -163,13 +164,40 @@ def run_program(program: Statement, framework: str, url: str, database_url: str)
 @pytest.mark.parametrize("store", ["redis", "postgres"])
 @pytest.mark.parametrize("framework", FRAMEWORKS)
 @pytest.mark.parametrize(
-    "program", [one for one in PROGRAMS if "slow" not in one.words], ids=lambda one: one.words[0]
+    "program",
+    [one for one in PROGRAMS if "slow" not in one.words],
+    ids=lambda one: one.words[0],
 )
 def test_program(
-    program: Statement, framework: str, store: str, redis_of_module: str, database_url: str
+    program: Statement,
+    framework: str,
+    store: str,
+    redis_of_module: str,
+    database_url: str,
 ) -> None:
     url = redis_of_module if store == "redis" else database_url
     run_program(program, framework, url, database_url)
+
+
+@pytest.mark.parametrize("name", FRAMEWORKS)
+def test_a_job_is_not_done_if_postgres_turns_the_commit_into_a_rollback(
+    name: str, redis_of_module: str, database_url: str
+) -> None:
+    framework, tick = FRAMEWORKS[name](database_url), uuid.uuid4().hex
+
+    async def fail_after_job() -> None:
+        async with framework.begin() as handle:
+            await framework.insert(handle, tick)
+            assert client.once("failed", tick, lambda: None)
+            with pytest.raises(Exception, match="division by zero"):
+                await framework.execute(handle, "SELECT 1 / 0")
+
+    with fencelock.connect(redis_of_module) as client:
+        if framework.is_async:
+            asyncio.run(fail_after_job())
+        else:
+            finish(fail_after_job())
+        assert client.once("failed", tick, lambda: None)
 
 
 def test_slow_programs(redis_of_module: str, database_url: str) -> None:

@@ -359,6 +359,21 @@ def test_a_manual_transaction_counts_from_its_first_write(
     assert client.once("job", "1", read) == (end == "rollback")
 
 
+@pytest.mark.parametrize("has_earlier_job", [False, True])
+def test_a_rollback_to_a_raw_savepoint_drops_only_its_jobs(
+    client: fencelock.Client, has_earlier_job: bool
+) -> None:
+    with transaction.atomic():
+        if has_earlier_job:
+            client.once("job", "before", pay)
+        sid = transaction.savepoint()
+        client.once("job", "inside", pay)
+        transaction.savepoint_rollback(sid)
+        client.once("job", "after", pay)
+    runs = [client.once("job", tick, pay) for tick in ("before", "inside", "after")]
+    assert runs == [not has_earlier_job, True, False]
+
+
 def test_a_failed_commit_frees_the_lock_and_leaves_the_job_to_do(client: fencelock.Client) -> None:
     def job() -> None:
         connection.cursor().execute("INSERT INTO child (id) VALUES (7)")

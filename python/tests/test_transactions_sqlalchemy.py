@@ -7,7 +7,8 @@ import asyncio
 import contextlib
 import contextvars
 import gc
-from collections.abc import Callable, Iterator
+import sys
+from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Annotated, Any
@@ -20,6 +21,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sess
 import fencelock
 import fencelock.aio
 from conftest import Program, eventually
+from fencelock._transactions import _holds
 from fencelock._transactions._statements import is_write
 from fencelock.fastapi import locked
 
@@ -201,9 +203,9 @@ def test_an_abandoned_session_frees_its_locks_and_closes_its_client(
         own.lock("b").acquire()
 
 
-@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("holder", ["handler", "locked", "own dependency"])
 def test_a_dependency_of_fastapi_commits_under_the_lock(
-    client: fencelock.Client, url: str, engine: Engine, is_async: bool
+    client: fencelock.Client, url: str, engine: Engine, holder: str
 ) -> None:
     app, taken = FastAPI(), []
 
@@ -223,9 +225,20 @@ def test_a_dependency_of_fastapi_commits_under_the_lock(
         async def ignore(*_message: object) -> Any:
             pass
 
+        async def hold(_session: Annotated[Session, Depends(open_session)]) -> AsyncIterator[None]:
+            async with locks.lock("a"):
+                yield
+
+        def pay_in_thread(session: Annotated[Session, Depends(open_session)]) -> None:
+            deposit(session)
+
         async with fencelock.aio.connect(url) as locks:
-            lock = [locked("a", scope="function", client=locks)] if is_async else []
-            app.post("/", dependencies=lock)(pay_async if is_async else pay)
+            if holder == "handler":
+                app.post("/")(pay)
+            elif holder == "locked":
+                app.post("/", dependencies=[locked("a", scope="function", client=locks)])(pay_async)
+            else:
+                app.post("/", dependencies=[Depends(hold)])(pay_in_thread)
             scope = {"type": "http", "method": "POST", "path": "/", "query_string": b""}
             await app(scope | {"headers": []}, ignore, ignore)
 
@@ -249,6 +262,135 @@ def test_a_lent_lease_takes_on_loss_from_its_new_request(url: str, engine: Engin
     steps: list[str] = []
     asyncio.run(main())
     assert steps == ["continued"]
+
+
+def deposit(session: Session) -> None:
+    session.get_one(Account, 1, populate_existing=True).balance += 1
+
+
+async def deposit_in_task(session: Session) -> None:
+    deposit(session)
+
+
+@pytest.mark.parametrize("child", ["task", "thread"])
+@pytest.mark.parametrize("kind", ["lock", "set", "once"])
+def test_a_session_counts_that_a_child_uses_under_the_lock(
+    client: fencelock.Client, url: str, engine: Engine, child: str, kind: str
+) -> None:
+    async def work() -> None:
+        await (
+            asyncio.gather(deposit_in_task(session))
+            if child == "task"
+            else asyncio.to_thread(deposit, session)
+        )
+
+    async def main() -> None:
+        async with fencelock.aio.connect(url) as locks:
+            for attempt in range(2):
+                if kind == "once":
+                    assert await locks.once("a", "1", work, timeout=0) == (attempt == 0)
+                else:
+                    lock = locks.lock("a") if kind == "lock" else locks.lock_all(["a", "b"])
+                    async with await lock.acquire(0):
+                        await work()
+                assert client.list()
+            session.rollback()
+            assert not client.list()
+
+    with Session(engine) as session:
+        asyncio.run(main())
+
+
+def test_a_child_that_began_before_the_acquire_keeps_no_lock(
+    client: fencelock.Client, engine: Engine
+) -> None:
+    with Session(engine) as session, ThreadPoolExecutor(1) as pool:
+        with client.lock("outer"):
+            earlier = contextvars.copy_context()
+            with client.lock("a"):
+                pool.submit(earlier.run, deposit, session).result()
+        assert [one.name for one in client.list()] == ["outer"]
+
+
+def test_held_locks_cost_a_statement_no_steps_and_leave_nothing_in_the_context(
+    client: fencelock.Client, engine: Engine
+) -> None:
+    def count_steps(row: int) -> int:
+        steps: list[None] = []
+        held.append(client.lock(f"row-{row}", ttl=600).acquire())
+        before = sys.gettrace()
+        sys.settrace(lambda *_event: steps.append(None))
+        try:
+            with engine.begin() as connection:
+                connection.execute(UPDATE)
+        finally:
+            sys.settrace(before)
+        return len(steps)
+
+    held: list[fencelock.Lease] = []
+    costs = [count_steps(row) for row in range(30)]
+    assert min(costs[-5:]) <= min(costs[5:10])
+    holder, _ = _holds._holders.get()[-1]
+    for lease in held:
+        lease.release()
+    assert holder() is None
+
+
+@pytest.mark.parametrize("change", ["pending", "flushed", "in a child", "after both have changed"])
+def test_a_second_session_does_not_share_a_kept_lock(
+    client: fencelock.Client, engine: Engine, change: str
+) -> None:
+    same_database = create_engine(engine.url)
+    with Session(engine) as first, Session(same_database, autoflush=False) as second:
+        if change == "after both have changed":
+            second.add(Account())
+        with client.lock("a"):
+            deposit(first)
+        with pytest.raises(fencelock.WouldDeadlockError, match=r"'a'.*use one session"):
+            with client.lock("a"), ThreadPoolExecutor(1) as pool:
+                if change == "in a child":
+                    pool.submit(contextvars.copy_context().run, deposit, second).result()
+                else:
+                    deposit(second)
+                if change == "flushed":
+                    second.commit()
+            first.commit()
+            second.commit()
+        first.commit()
+    same_database.dispose()
+    assert (balance(engine), is_taken(client)) == (1, False)
+
+
+def test_a_lent_lease_allows_reads_other_databases_and_other_callers(
+    client: fencelock.Client, engine: Engine
+) -> None:
+    def write(bind: Engine, sql: str) -> None:
+        with bind.begin() as connection:
+            connection.execute(text(sql))
+
+    other = create_engine("sqlite://")
+    with Session(engine) as session, ThreadPoolExecutor(1) as pool:
+        with client.lock("a"):
+            session.add(Account())
+        earlier = contextvars.copy_context()
+        with client.lock("a"):
+            assert balance(engine) == 0
+            write(other, "CREATE TABLE log (id)")
+            pool.submit(earlier.run, write, engine, UPDATE.text).result()
+        write(engine, UPDATE.text)
+        with client.lock("a"):
+            session.commit()
+            write(engine, UPDATE.text)
+    other.dispose()
+    assert balance(engine) == 3
+
+
+def test_a_wait_for_a_kept_lock_advises_a_commit(client: fencelock.Client, engine: Engine) -> None:
+    with Session(engine) as session:
+        request = contextvars.copy_context()
+        assert request.run(lambda: (session.execute(UPDATE), is_kept(client)))[1]
+        with pytest.raises(fencelock.AcquireTimeoutError, match="commit that transaction before"):
+            client.lock("a").acquire(0.05)
 
 
 WRITE = """

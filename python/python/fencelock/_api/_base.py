@@ -34,6 +34,7 @@ from fencelock._redis._clients import Provider
 from fencelock._scopes import _tracking
 from fencelock._scopes._entries import Entries
 from fencelock._scopes._tracking import CallerId, this_thread
+from fencelock._transactions import _holds
 from fencelock.errors import LossReason
 
 if TYPE_CHECKING:
@@ -311,7 +312,9 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
                 cast("Any", lease).on_lost(self._on_lost)
         else:
             lease = self._wrap_lease(kept._native, None)
-            lease._was_kept, lease._job = True, kept._job
+            lease._was_kept, lease._job, lease._owners = True, kept._job, kept._owners
+        if _holds.is_enabled:
+            lease._hold = _holds.Hold(self._name, lease._owners)
         return lease
 
     def _allows_many_holders(self) -> bool:
@@ -375,6 +378,10 @@ class LeaseBase(metaclass=_hints.HintedMeta):
     """Whether a streaming response releases the lease, instead of the scope that is ending."""
     _job: PendingJob | None = None
     """The last run of a job that has finished under this lease."""
+    _hold: _holds.Hold | None = None
+    """With SQLAlchemy, the time since the last acquire; None after its release."""
+    _owners: _holds.Owners = frozenset()
+    """With SQLAlchemy, the transactions that may share the lease while it is kept."""
 
     def __init__(self, native: _native.Lease, lock: LockBase[Any]) -> None:
         """Not for direct use: call `Lock.acquire`."""
@@ -386,6 +393,8 @@ class LeaseBase(metaclass=_hints.HintedMeta):
         self._task_thread: ThreadLeases | None = None
         self._thread = this_thread.leases
         self._thread.add(self)
+        if _holds.is_enabled:
+            self._hold = _holds.Hold(lock._name)
 
     def _is_held_indefinitely(self) -> bool:
         """Whether the lease is held and won't expire: it is renewed, without `max_hold`."""

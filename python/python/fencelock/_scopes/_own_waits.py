@@ -76,6 +76,11 @@ def _own_wait_advice() -> str:
 def explain_own_wait(key: LockKey) -> Iterator[None]:
     """Wraps a thread's wait for its own lock: logs a warning, and adds advice to a timeout."""
     why = f"this thread acquired the lock itself; {_own_wait_advice()}"
+    if not this_thread.leases.has_held(key, lambda lease: not lease._was_kept):
+        why = (
+            "a transaction keeps the lock until it ends; commit that transaction before this "
+            "acquire, or set until_commit=False if the lock protects no rows"
+        )
     timer = threading.Timer(
         WARN_AFTER,
         _events.logger.warning,

@@ -26,7 +26,7 @@ from fencelock import _native
 from fencelock._scopes._commits import before_commit, note_transaction
 from fencelock._scopes._tracking import is_in_event_loop
 from fencelock._transactions._kept import PendingJob, Transaction, finders
-from fencelock._transactions._statements import is_write
+from fencelock._transactions._statements import has_failed, is_write
 
 _ATTRIBUTE = "_fencelock_transaction"
 """The attribute of a connection that has its `_DjangoTransaction`."""
@@ -48,6 +48,9 @@ class _DjangoTransaction(Transaction):
         self.thread = threading.get_ident()
         # `on_commit` refuses these jobs, which have run outside `atomic` with autocommit off.
         self._manual_jobs: list[PendingJob] = []
+        # Django drops hooks only with the savepoints of `atomic`, not with those of `savepoint()`.
+        self.jobs: list[PendingJob] = []
+        self.jobs_before_savepoint: dict[str, int] = {}
 
     def counts(self) -> bool:
         """Whether this process may commit the transaction. That of a test never commits."""
@@ -59,6 +62,7 @@ class _DjangoTransaction(Transaction):
         )
 
     def add_job(self, job: PendingJob) -> None:
+        self.jobs.append(job)
         if self._connection.in_atomic_block:
             self._connection.on_commit(job)
         else:
@@ -66,7 +70,8 @@ class _DjangoTransaction(Transaction):
 
     def pending_jobs(self) -> list[PendingJob]:
         hooks = (entry[1] for entry in self._connection.run_on_commit)
-        return self._manual_jobs + [hook for hook in hooks if type(hook) is PendingJob]
+        registered = {*self._manual_jobs, *(hook for hook in hooks if type(hook) is PendingJob)}
+        return [job for job in self.jobs if job in registered]
 
 
 def _transaction_of(connection: Any) -> _DjangoTransaction:
@@ -98,6 +103,7 @@ def _check(connection: Any) -> None:
     try:
         if (transaction := vars(connection).get(_ATTRIBUTE)) is not None:
             transaction.check()
+            transaction.has_failed = has_failed(connection.connection)
         before_commit(connection)
     except BaseException:
         # `atomic` rolls back only after a `DatabaseError`.
@@ -161,6 +167,19 @@ def _set_autocommit(
     note_transaction(connection, is_open=not connection.autocommit)
 
 
+def _savepoint(method: Any, connection: Any) -> Any:
+    sid = method(connection)
+    if (transaction := vars(connection).get(_ATTRIBUTE)) is not None and transaction.jobs:
+        transaction.jobs_before_savepoint[sid] = len(transaction.jobs)
+    return sid
+
+
+def _savepoint_rollback(method: Any, connection: Any, sid: str | None) -> None:
+    method(connection, sid)
+    if sid is not None and (transaction := vars(connection).get(_ATTRIBUTE)) is not None:
+        del transaction.jobs[transaction.jobs_before_savepoint.get(sid, 0) :]
+
+
 def _execute(method: Any, cursor: Any, sql: object, *args: Any, **kwargs: Any) -> Any:
     # With autocommit off, a connection is always in a transaction. So that an idle one keeps no
     # locks, it counts only after a write.
@@ -182,6 +201,8 @@ _wrap(BaseDatabaseWrapper, "commit", _commit)
 _wrap(BaseDatabaseWrapper, "rollback", _rollback)
 _wrap(BaseDatabaseWrapper, "close", _close)
 _wrap(BaseDatabaseWrapper, "set_autocommit", _set_autocommit)
+_wrap(BaseDatabaseWrapper, "savepoint", _savepoint)
+_wrap(BaseDatabaseWrapper, "savepoint_rollback", _savepoint_rollback)
 # Older versions can't tell the transaction of a test from that of a program.
 if django.VERSION >= (4, 1):
     _wrap(CursorWrapper, "_execute_with_wrappers", _execute)

@@ -11,12 +11,13 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+from weakref import ref
 
 from fencelock import _native
 from fencelock._api._sets import HeldSet
 from fencelock._process import _events, _greenlets
 from fencelock._scopes._tracking import end_scope
-from fencelock._transactions import _abandoned
+from fencelock._transactions import _abandoned, _holds
 from fencelock.errors import (
     AcquireTimeoutError,
     FencelockError,
@@ -82,13 +83,26 @@ class _PostponedClose:
 
 
 class Transaction:
-    """One outermost transaction of a framework. Dropping it frees its locks."""
+    """One outermost transaction of a framework. Dropping it frees its locks.
+
+    Attributes:
+        has_failed: Whether the database will turn the commit into a rollback, without an error.
+    """
 
     def __init__(self) -> None:
         self.native = _native.Transaction()
         self.closes: list[_PostponedClose] = []
         self.has_releases = False
         self.has_ended = False
+        self.has_failed = False
+
+    def join(self) -> list[Transaction]:
+        """Makes the caller a user of this transaction, and returns those that count for it."""
+        raise NotImplementedError
+
+    def note_loan(self, name: str, owners: _holds.Owners) -> None:
+        """Notes that this transaction was used under a lease that `owners` have lent."""
+        raise NotImplementedError
 
     def add_job(self, job: PendingJob) -> None:
         """Registers a job, so that a rollback of the current savepoint drops it."""
@@ -109,7 +123,7 @@ class Transaction:
             return
         self.has_ended = True
         try:
-            for job in self.pending_jobs() if has_committed else ():
+            for job in self.pending_jobs() if has_committed and not self.has_failed else ():
                 job(wait)
         finally:
             _abandoned.forget(self)
@@ -150,6 +164,21 @@ def find_open() -> list[Transaction]:
     return [transaction for find in finders for transaction in find()]
 
 
+def _join_used(lease: LeaseBase) -> list[Transaction]:
+    """Returns the counting transactions that were used under a lease, also by a child task."""
+    used = () if lease._hold is None else lease._hold.find_used()
+    return [transaction for one in used for transaction in one.join()]
+
+
+def _end_hold(lease: LeaseBase) -> None:
+    if (hold := lease._hold) is None:
+        return
+    lease._hold = None
+    hold.end()
+    for transaction in hold.find_used() if hold.owners else ():
+        transaction.note_loan(lease.name, hold.owners)
+
+
 def _natives(transactions: list[Transaction]) -> list[_native.Transaction]:
     return [transaction.native for transaction in transactions]
 
@@ -161,9 +190,11 @@ def keep(lease: LeaseBase, transactions: list[Transaction] | None = None) -> boo
         NotHeldError: The lease is kept, and the program has released it before.
     """
     if not (lease._lock._options.until_commit or lease._was_kept):
+        _end_hold(lease)
         return False
-    if transactions is None:
-        transactions = find_open()
+    used = _join_used(lease)
+    _end_hold(lease)
+    transactions = [*(find_open() if transactions is None else transactions), *used]
     if not (transactions or lease._was_kept):
         return False
     for transaction in transactions:
@@ -173,6 +204,9 @@ def keep(lease: LeaseBase, transactions: list[Transaction] | None = None) -> boo
     if not _native.Transaction.keep(_natives(transactions), lease._native, lease):
         return False
     lease._was_kept = True
+    if _holds.is_enabled:
+        owners = [one for weak in lease._owners if (one := weak()) and not one.has_ended]
+        lease._owners = frozenset(map(ref, [*owners, *used] or transactions))
     end_scope(lease)
     return True
 
@@ -261,7 +295,7 @@ def waiting(
 
 def postpone_mark(lease: LeaseBase) -> bool:
     """Leaves marking a finished job as done to the caller's transactions. False if it has none."""
-    transactions = find_open() if lease._lock._options.until_commit else []
+    transactions = {*_join_used(lease), *find_open()} if lease._lock._options.until_commit else ()
     lease._job = job = PendingJob(lease, len(transactions))
     for transaction in transactions:
         transaction.add_job(job)

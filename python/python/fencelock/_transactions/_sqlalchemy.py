@@ -1,7 +1,8 @@
 """Reports the transactions of SQLAlchemy's connections. Importing this module installs the hooks.
 
 Any read begins a transaction, so one counts only after a write. A caller is inside the transactions
-that it has used. `_sqlalchemy_orm` adds those of sessions.
+that it has used, or that its children have used under its lock. `_sqlalchemy_orm` adds those of
+sessions.
 """
 
 # ruff: noqa: ANN401
@@ -19,12 +20,12 @@ from sqlalchemy import event
 from sqlalchemy.engine import Connection, Engine, RootTransaction
 from sqlalchemy.util import await_only
 
-from fencelock import _native
 from fencelock._process import _greenlets
 from fencelock._scopes._commits import before_commit, note_transaction
-from fencelock._scopes._tracking import current_caller
-from fencelock._transactions._kept import PendingJob, Transaction, finders
-from fencelock._transactions._statements import is_write
+from fencelock._transactions import _holds
+from fencelock._transactions._kept import PendingJob, Transaction, Wait, finders
+from fencelock._transactions._statements import has_failed, is_write
+from fencelock.errors import WouldDeadlockError
 
 TEST_OPTION: Final = "fencelock_test_transaction"
 """The execution option of a connection whose transaction surrounds a test, and so never counts."""
@@ -51,6 +52,10 @@ class AlchemyTransaction(Transaction):
     Attributes:
         has_write: Whether the transaction counts.
         sessions: The transactions of the sessions that have joined this connection's transaction.
+        joined: The transactions of the program's own connections that this session has joined,
+            which may outlast it.
+        foreign_lock: A lock under which this transaction has made a change, while another one on
+            the same database kept it. The change may rest on old data, so it must not commit.
     """
 
     def __init__(self, root: Any) -> None:
@@ -58,12 +63,47 @@ class AlchemyTransaction(Transaction):
         self.root = ref(root)
         self.has_write = False
         self.sessions: list[AlchemyTransaction] = []
+        self.joined: list[AlchemyTransaction] = []
+        self.foreign_lock: str | None = None
         self._jobs: list[tuple[PendingJob, list[object]]] = []
 
     def find_counting(self) -> Iterator[AlchemyTransaction]:
         """Yields the transactions that keep the locks of this one's users."""
         if self.has_write:
             yield self
+
+    def join(self) -> list[Transaction]:
+        counting: list[Transaction] = list(self.find_counting())
+        if counting:
+            note_use(self)
+        return counting
+
+    def find_engines(self) -> list[Engine]:
+        """Returns the engines that the transaction uses, or will use for its pending changes."""
+        root = self.root()
+        return [] if root is None else [root.connection.engine]
+
+    def is_rival(self, owners: _holds.Owners, engines: list[Engine] | None = None) -> bool:
+        """Whether this transaction can't see what a lease's owners have written to its database."""
+        others = {one for weak in owners if _is_open(one := weak())}
+        if others & {self, *self.sessions, *self.joined} or others & {*self.find_counting()}:
+            return False
+        databases = set(map(_database_of, engines or self.find_engines()))
+        return any(
+            _database_of(engine) in databases
+            for one in others
+            if isinstance(one, AlchemyTransaction)
+            for engine in one.find_engines()
+        )
+
+    def note_loan(self, name: str, owners: _holds.Owners) -> None:
+        if any(self.find_counting()) and self.is_rival(owners):
+            self.foreign_lock = name
+
+    def check(self, wait: Wait = _greenlets.call) -> None:
+        if self.foreign_lock is not None:
+            raise _foreign_lock_error(self.foreign_lock)
+        super().check(wait)
 
     def open_savepoints(self) -> Iterator[object]:
         """Yields what `drop_jobs` would get for each open savepoint."""
@@ -84,18 +124,31 @@ class AlchemyTransaction(Transaction):
         self._jobs = [entry for entry in self._jobs if savepoint not in entry[1]]
 
 
-def _caller() -> object:
-    """Identifies the thread and task. Greenlets need no id, as each begins with a new context."""
-    return _native.fork_generation(), *current_caller()[:2]
+def _database_of(engine: Engine) -> object:
+    """Identifies an engine's database. If the URL names none, only the pool tells it apart."""
+    url = engine.url
+    if url.database in (None, "", ":memory:"):
+        return engine.pool
+    return url.get_backend_name(), url.host, url.port, url.database
 
 
-def _is_open(transaction: AlchemyTransaction | None) -> bool:
+def _foreign_lock_error(name: str) -> WouldDeadlockError:
+    return WouldDeadlockError(
+        f"lock {name!r}: another session or connection of this thread or task keeps it until its "
+        "commit, and this one can't see that one's changes; commit the first session before you "
+        "acquire the lock again, or use one session for both",
+        lock=name,
+    )
+
+
+def _is_open(transaction: Transaction | None) -> bool:
     return transaction is not None and not transaction.has_ended
 
 
 def note_use(transaction: AlchemyTransaction) -> None:
     """Records that the caller is inside a transaction."""
-    used, caller = _used.get(), _caller()
+    _holds.note_use(transaction)
+    used, caller = _used.get(), _holds.identify_caller()
     if (entry := (caller, ref(transaction))) not in used:
         _used.set((*(old for old in used if _is_open(old[1]())), entry))
 
@@ -103,7 +156,7 @@ def note_use(transaction: AlchemyTransaction) -> None:
 def _find_open() -> list[AlchemyTransaction]:
     found: dict[AlchemyTransaction, None] = {}
     for user, weak in _used.get():
-        if (used := weak()) is not None and not used.has_ended and user == _caller():
+        if (used := weak()) is not None and not used.has_ended and user == _holds.identify_caller():
             found.update(dict.fromkeys(used.find_counting()))
     return list(found)
 
@@ -142,7 +195,13 @@ def _note_begin(connection: Connection) -> None:
 def _note_statement(connection: Connection, _cursor: object, sql: str, *_details: object) -> None:
     if (transaction := transaction_of(connection)) is None:
         return
+    # A write is refused before it is sent, as it may wait forever for a row of the lock's owner.
+    for name, owners in _holds.find_loans():
+        if transaction.is_rival(owners, [connection.engine]) and is_write(sql):
+            raise _foreign_lock_error(name)
     for one in (transaction, *transaction.sessions):
+        if one.foreign_lock is not None and is_write(sql):
+            raise _foreign_lock_error(one.foreign_lock)
         note_use(one)
         if not one.has_write and is_write(sql):
             # A session that has joined the transaction of a test still counts until its commit.
@@ -159,8 +218,12 @@ def _drop_jobs(connection: Connection, name: str, *_details: object) -> None:
 @event.listens_for(Engine, "prepare_twophase")
 def _check(connection: Connection, *_details: object) -> None:
     if (transaction := transaction_of(connection)) is not None:
+        is_failed = not connection.invalidated and has_failed(
+            connection.connection.driver_connection
+        )
         for one in (transaction, *transaction.sessions):
             one.check(wait)
+            one.has_failed |= is_failed
     before_commit(connection)
 
 
@@ -206,3 +269,4 @@ def _report_end(name: str, *, is_commit: bool) -> None:
 _report_end("_do_commit", is_commit=True)
 _report_end("_close_impl", is_commit=False)
 finders.append(_find_open)
+_holds.is_enabled = True

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from weakref import ref
 
-from sqlalchemy import event
-from sqlalchemy.engine import Connection
+from sqlalchemy import event, inspect
+from sqlalchemy.engine import Connection, Engine
+from sqlalchemy.exc import UnboundExecutionError
 from sqlalchemy.orm.session import Session, SessionTransaction, _sessions
 
 from fencelock._transactions._sqlalchemy import (
@@ -20,22 +22,18 @@ from fencelock._transactions._sqlalchemy import (
 
 
 class _SessionTransaction(AlchemyTransaction):
-    """The outermost transaction of a session, which also counts after a pending change.
-
-    Attributes:
-        joined: The transactions of the program's own connections, which may outlast this one.
-    """
-
-    def __init__(self, root: SessionTransaction) -> None:
-        super().__init__(root)
-        self.joined: list[AlchemyTransaction] = []
+    """The outermost transaction of a session, which also counts after a pending change."""
 
     def find_counting(self) -> Iterator[AlchemyTransaction]:
         if (root := self.root()) is None:
             return
         session = root.session
         if not self.has_write:
-            self.has_write = bool(session.new or session.deleted or session.dirty)
+            try:
+                self.has_write = bool(session.new or session.deleted or session.dirty)
+            except RuntimeError:
+                # A thread that has outlived the lock's block is changing these sets.
+                self.has_write = True
         if not self.has_write:
             return
         yield self
@@ -45,6 +43,15 @@ class _SessionTransaction(AlchemyTransaction):
             outer.has_write = True
             note_use(outer)
             yield outer
+
+    def find_engines(self) -> list[Engine]:
+        if (root := self.root()) is None:
+            return []
+        session, binds = root.session, list(root._connections)
+        for model in set(map(type, (*session.new, *session.deleted, *session.dirty))):
+            with suppress(UnboundExecutionError):
+                binds.append(session.get_bind(inspect(model)))
+        return [bind.engine for bind in binds]
 
     def open_savepoints(self) -> Iterator[object]:
         root = self.root()

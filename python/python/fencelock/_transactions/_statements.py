@@ -1,4 +1,4 @@
-"""Tells SQL that only reads from SQL that may write."""
+"""Tells SQL that only reads from SQL that may write, and whether a statement has failed."""
 
 from __future__ import annotations
 
@@ -13,6 +13,15 @@ _READS: Final = frozenset(
     | {"SET", "RESET", "PRAGMA", "USE", "BEGIN", "START", "SAVEPOINT", "RELEASE", "ROLLBACK"}
 )
 """The first words of statements that change no rows."""
+
+_IN_ERROR: Final = 3
+"""`PQTRANS_INERROR` of libpq, as psycopg 2 and 3 report it."""
+
+
+def has_failed(driver_connection: object) -> bool:
+    """Whether PostgreSQL will answer a `COMMIT` with a rollback, as a statement has failed."""
+    info = getattr(driver_connection, "info", None)
+    return getattr(info, "transaction_status", None) == _IN_ERROR
 
 
 def is_write(sql: object) -> bool:

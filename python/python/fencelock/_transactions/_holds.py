@@ -1,0 +1,106 @@
+"""Finds the transactions of SQLAlchemy that are used between an acquire and its release.
+
+A session may be used in a task or thread that the holder starts, as by `asyncio.wait_for`. Such a
+child inherits a copy of the holder's context, so it reports to an object that both copies share.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, TypeAlias
+from weakref import WeakKeyDictionary, ref
+
+from fencelock import _native
+from fencelock._scopes._tracking import current_caller
+
+if TYPE_CHECKING:
+    from fencelock._transactions._kept import Transaction
+
+Owners: TypeAlias = "frozenset[ref[Transaction]]"
+"""The transactions that have worked under a kept lease, and so may share it."""
+
+is_enabled = False
+"""Whether the hooks of SQLAlchemy are installed."""
+
+
+class _Holder:
+    """A thread or task with leases. It numbers its acquires, so no statement visits each lease.
+
+    Attributes:
+        used: For each transaction, the number of the last acquire that its users were started
+            after.
+        loans: The names of the lent leases that are in use, by their owners and their numbers.
+    """
+
+    def __init__(self, caller: object) -> None:
+        self.caller = caller
+        self.acquires = 0
+        self.used: WeakKeyDictionary[Transaction, int] = WeakKeyDictionary()
+        self.loans: dict[Owners, dict[int, str]] = {}
+
+
+_holders: ContextVar[tuple[tuple[ref[_Holder], int], ...]] = ContextVar(
+    "fencelock.holders", default=()
+)
+"""The holders around the current context, each with the number of its last acquire in it."""
+
+
+def identify_caller() -> object:
+    """Identifies the thread and task. Greenlets need no id, as each begins with a new context."""
+    return _native.fork_generation(), *current_caller()[:2]
+
+
+def _find_holders() -> list[tuple[_Holder, int]]:
+    return [(holder, number) for weak, number in _holders.get() if (holder := weak()) is not None]
+
+
+class Hold:
+    """The time from an acquire to its release. A `_Holder` lives as long as one of its holds."""
+
+    __slots__ = ("_holder", "_number", "owners")
+
+    def __init__(self, name: str, owners: Owners = frozenset()) -> None:
+        """Begins a hold of the caller. Only a lent lease has `owners`."""
+        caller, around = identify_caller(), _find_holders()
+        holder = next((one for one, _ in around if one.caller == caller), None) or _Holder(caller)
+        holder.acquires += 1
+        self._holder, self._number, self.owners = holder, holder.acquires, owners
+        others = ((ref(one), number) for one, number in around if one is not holder)
+        _holders.set((*others, (ref(holder), self._number)))
+        if owners:
+            holder.loans.setdefault(owners, {})[self._number] = name
+
+    def find_used(self) -> list[Transaction]:
+        """Returns the open transactions that the holder or its children have used in this hold."""
+        used = self._holder.used
+        # `keyrefs` makes a copy in one step, as a child thread may add a transaction.
+        alive = (one for weak in used.keyrefs() if (one := weak()) is not None)
+        return [one for one in alive if not one.has_ended and used[one] >= self._number]
+
+    def end(self) -> None:
+        """Notes the release."""
+        if (names := self._holder.loans.get(self.owners)) is not None:
+            names.pop(self._number, None)
+            if not names:
+                self._holder.loans.pop(self.owners, None)
+
+
+def note_use(transaction: Transaction) -> None:
+    """Tells the holds around the caller that it uses a transaction."""
+    for holder, number in _find_holders():
+        if holder.used.get(transaction, 0) < number:
+            holder.used[transaction] = number
+
+
+def find_loans() -> Iterator[tuple[str, Owners]]:
+    """Yields the name and the owners of lent leases around the caller, once for equal owners."""
+    for holder, number in _find_holders():
+        for owners, names in holder.loans.copy().items():
+            try:
+                first, name = next(iter(names.items()))
+            except (StopIteration, RuntimeError):
+                # The holder's thread is releasing the lease at this moment.
+                continue
+            if first <= number:
+                yield name, owners
