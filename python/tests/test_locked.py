@@ -163,6 +163,18 @@ def test_a_future_of_a_pool_is_refused(client: fencelock.Client, name: str) -> N
         client.locked(name)(lambda: pool.submit(int))()
 
 
+def test_a_generator_function_is_told_to_lock_inside(client: fencelock.Client) -> None:
+    def rows() -> Iterator[int]:
+        yield 1
+
+    async def rows_async() -> Any:
+        yield 1
+
+    for function in (rows, rows_async):
+        with pytest.raises(TypeError, match="acquire the lock inside it"):
+            client.locked("a")(function)
+
+
 def test_a_hidden_generator_is_refused(client: fencelock.Client, name: str) -> None:
     def rows() -> Iterator[int]:
         yield 1

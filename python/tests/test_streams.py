@@ -7,6 +7,7 @@ import os
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
+import flask
 import pytest
 from django.db import transaction
 from django.http import FileResponse, StreamingHttpResponse
@@ -100,10 +101,99 @@ def test_starlettes_response_holds_the_lock(
     assert sent == [None, b"held", b"held", b""][:sent_at_disconnect]
 
 
+def serve_by_flask(view: Any, method: str = "GET") -> Any:
+    app = flask.Flask("shop")
+    app.add_url_rule("/", "view", view)
+    app.testing = True
+    return app.test_client().open("/", method=method)
+
+
+FLASK_RESULTS: dict[str, Any] = {
+    "plain": flask.Response,
+    "with context": lambda rows: flask.Response(flask.stream_with_context(rows)),
+    "with status": lambda rows: (flask.Response(rows), 201),
+    "passthrough": lambda rows: flask.Response((x.encode() for x in rows), direct_passthrough=True),
+}
+
+
+@each_decorator
+@pytest.mark.parametrize("respond", FLASK_RESULTS.values(), ids=list(FLASK_RESULTS))
+def test_flasks_response_holds_the_lock(
+    client: fencelock.Client, method: str, respond: Any
+) -> None:
+    view = getattr(client, method)("a", ttl=600)(lambda: respond(states(client)))
+    assert serve_by_flask(view).text == "heldheld"
+    wait_until_free(client)
+
+
+@pytest.mark.parametrize("method", ["GET", "HEAD"])
+def test_closing_flasks_response_releases_the_lock(client: fencelock.Client, method: str) -> None:
+    rows = states(client)
+    response = client.locked("a", ttl=600)(lambda: flask.Response(rows))()
+    served = serve_by_flask(lambda: response, method)
+    assert state(client) == "held"
+    served.close()
+    wait_until_free(client)
+    assert not list(rows)
+
+
+def test_a_generator_with_flasks_headers_is_refused(client: fencelock.Client) -> None:
+    view = client.locked("a")(lambda: (states(client), {"Content-Type": "text/csv"}))
+    with pytest.raises(TypeError, match="a streaming response"):
+        serve_by_flask(view)
+    assert len(view()) == 2, "outside a request, a tuple is no response"
+
+
+@pytest.mark.parametrize("respond", [StreamingHttpResponse, flask.Response])
+def test_the_stream_has_the_current_lease(client: fencelock.Client, respond: Any) -> None:
+    names: list[str] = []
+
+    def rows() -> Iterator[str]:
+        try:
+            yield fencelock.current_lease().name
+        finally:
+            names.append(fencelock.current_lease().name)
+
+    response = client.locked("outer")(client.locked("a")(lambda: respond(rows())))()
+    chunks = response.iter_encoded() if respond is flask.Response else iter(response)
+    assert next(chunks) == b"a"
+    with pytest.raises(fencelock.NotHeldError):
+        fencelock.current_lease()
+    response.close()
+    assert names == ["a"]
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_starlettes_stream_has_the_current_lease(url: str, is_async: bool) -> None:
+    def rows() -> Iterator[str]:
+        yield fencelock.aio.current_lease().name
+
+    async def rows_async() -> AsyncIterator[str]:
+        yield fencelock.aio.current_lease().name
+
+    async def handler() -> StreamingResponse:
+        return StreamingResponse(rows_async() if is_async else rows())
+
+    async def main() -> list[object]:
+        async with fencelock.aio.connect(url) as locks:
+            response = await locks.locked("a")(handler)()
+            return [chunk async for chunk in response.body_iterator]
+
+    assert asyncio.run(main()) == ["a"]
+
+
+def test_a_generator_that_has_begun_holds_the_lock(client: fencelock.Client) -> None:
+    rows = states(client)
+    next(rows)
+    assert export(client, rows).getvalue() == b"held"
+
+
 def test_a_list_or_a_file_needs_no_lock(client: fencelock.Client) -> None:
     with open(os.devnull, "rb") as file:
         responses = export(client, ["a"]), client.locked("a")(lambda: FileResponse(file))()
         assert (len(responses), state(client)) == (2, "free")
+    response = client.locked("a")(lambda: flask.Response(["a"]))()
+    assert (state(client), response.data) == ("free", b"a")
 
 
 def test_a_loss_ends_the_stream(client: fencelock.Client) -> None:

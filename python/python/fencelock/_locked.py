@@ -30,6 +30,7 @@ _MISUSE = (
     "client.locked(name) is a decorator, and has taken no lock; write it with @ above a function. "
     "For a block, use client.lock(name); to see who holds a lock, client.inspect(name).holder"
 )
+_LOCK_INSIDE = "acquire the lock inside it, or decorate the function that loops over it"
 
 _sync_lease: ContextVar[Lease] = ContextVar("fencelock.current_lease")
 _async_lease: ContextVar[AsyncLease] = ContextVar("fencelock.aio.current_lease")
@@ -107,8 +108,8 @@ def locked(
         refuse_class(function)
         if (kind := deferred_kind(function)) is not None:
             raise TypeError(
-                f"{function!r} is {kind}: the lock would be released before its body runs; for an "
-                "`async def`, use a client of fencelock.aio"
+                f"{function!r} is {kind}: the lock would be released before its body runs; "
+                + ("use a client of fencelock.aio" if "coroutine" in kind else _LOCK_INSIDE)
             )
         name_of = name_function(name, function)
 
@@ -123,7 +124,7 @@ def locked(
                 finally:
                     _sync_lease.reset(token)
                 if result is not None:
-                    hold_for_response(result, lease)
+                    hold_for_response(result, lease, _sync_lease)
             refuse_deferred_work(function, result, strict=True)
             return result
 
@@ -160,7 +161,7 @@ def locked_async(
                 finally:
                     _async_lease.reset(token)
                 if result is not None:
-                    hold_for_response(result, lease)
+                    hold_for_response(result, lease, _async_lease)
             refuse_deferred_work(function, result)
             return result
 

@@ -375,7 +375,7 @@ class Client(ClientBase):
             function, because a decorator in between can hide a generator or an `async def`. The
             only exception is a decorator that commits a transaction.
 
-            If the function returns a streaming response of Django or Starlette with a generator,
+            If the function returns a response of Django, Flask or Starlette with a generator,
             the lock lasts until the response is closed, and a loss ends the stream with
             `LockLostError`. A slow HTTP client then blocks others, so set `max_hold`, or build a
             response that needs no lock outside the function. If the generator takes the same lock,

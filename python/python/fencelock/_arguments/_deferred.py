@@ -41,7 +41,7 @@ def refuse_class(function: object) -> None:
         )
 
 
-def is_unstarted(generator: AsyncGeneratorType[Any, Any]) -> bool:
+def _is_unstarted(generator: AsyncGeneratorType[Any, Any]) -> bool:
     frame = generator.ag_frame
     if frame is None or generator.ag_running:
         return False
@@ -60,7 +60,7 @@ def _is_own_body(function: Callable[..., object], result: object) -> bool:
         return is_new and has_kind(function, "a generator function")
     return (
         isinstance(result, AsyncGeneratorType)
-        and is_unstarted(result)
+        and _is_unstarted(result)
         and has_kind(function, "an async generator function")
     )
 
@@ -83,6 +83,12 @@ def _may_run_later(function: Callable[..., object], result: object) -> bool:
     )
 
 
+def _is_flask_stream(body: object) -> bool:
+    """Whether Flask would stream `body`, which a view returns with a status or headers."""
+    flask = sys.modules.get("flask")
+    return isinstance(body, GeneratorType) and flask is not None and flask.has_request_context()
+
+
 def refuse_unstarted_generator(result: object) -> None:
     """Refuses the result of a periodic job if it is a generator that nothing will run.
 
@@ -92,7 +98,7 @@ def refuse_unstarted_generator(result: object) -> None:
     if isinstance(result, GeneratorType):
         is_new = inspect.getgeneratorstate(result) == inspect.GEN_CREATED
     else:
-        is_new = isinstance(result, AsyncGeneratorType) and is_unstarted(result)
+        is_new = isinstance(result, AsyncGeneratorType) and _is_unstarted(result)
     if is_new:
         raise TypeError(
             f"the job has returned {result!r}, which never ran; loop over it in the job"
@@ -109,6 +115,8 @@ def refuse_deferred_work(
     Raises:
         TypeError: The result is refused.
     """
+    if strict and type(result) is tuple and result and _is_flask_stream(result[0]):
+        result = result[0]
     if not (_may_run_later if strict else _is_own_body)(function, result):
         return
     advice = "decorate the `async def` itself by a client of fencelock.aio"
@@ -120,7 +128,7 @@ def refuse_deferred_work(
     elif _is_future(result):
         advice = "wait for its result in the function"
     elif isinstance(result, GeneratorType):
-        advice = "return a list"
+        advice = "return a list or, in a view, a streaming response"
     elif isinstance(result, AbstractContextManager | AbstractAsyncContextManager):
         advice = "decorate the function that enters it"
     raise TypeError(

@@ -1,20 +1,18 @@
 """Keeps the lock of a decorated function until the streaming response that it returns has closed.
 
-Django and Starlette run such a response's generator after the function has returned.
+Django, Flask and Starlette run such a response's generator after the function has returned.
 """
 
 from __future__ import annotations
 
-import inspect
 import sys
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterator
-from contextlib import aclosing, closing, contextmanager, suppress
-from contextvars import ContextVar
+from contextlib import aclosing, contextmanager, suppress
+from contextvars import ContextVar, Token
 from types import AsyncGeneratorType, GeneratorType
 from typing import TYPE_CHECKING, Any, Final
 from weakref import ref
 
-from fencelock._arguments._deferred import is_unstarted
 from fencelock._scopes._tracking import end_scope
 from fencelock._transactions import _kept
 from fencelock.errors import NotHeldError
@@ -31,8 +29,9 @@ returned: ContextVar[tuple[ref[_Stream], ...]] = ContextVar("fencelock_streams",
 class _Stream:
     """Owns a lease for a response. Dropping it releases the lease, as middleware may do that."""
 
-    def __init__(self, lease: LeaseBase) -> None:
+    def __init__(self, lease: LeaseBase, current: ContextVar[Any] | None) -> None:
         self.lease = lease
+        self._current = current
         self.is_open = True
         self._is_in_step = False
         self._has_passed_lock_on = False
@@ -53,9 +52,8 @@ class _Stream:
         self._has_passed_lock_on = self._is_in_step
         self.end()
 
-    @contextmanager
-    def _step(self) -> Iterator[None]:
-        """Surrounds the generator's work on one chunk, which begins only under the lock."""
+    def _check(self) -> None:
+        """Lets the generator begin its next chunk only under the lock."""
         if self.is_open:
             self.lease.check()
         elif not self._has_passed_lock_on:
@@ -64,38 +62,50 @@ class _Stream:
                 "has asked for it again; read or close the response first",
                 lock=self.lease.name,
             )
-        token, self._is_in_step = returned.set((*returned.get(), ref(self))), True
+
+    @contextmanager
+    def _step(self, *, is_last: bool = False) -> Iterator[None]:
+        """Surrounds the generator's work on one chunk, or its cleanup, which is the last step."""
+        tokens: list[Token[Any]] = [returned.set((*returned.get(), ref(self)))]
+        if self._current is not None:
+            tokens.append(self._current.set(self.lease))
+        self._is_in_step = True
         try:
             yield
         finally:
             self._is_in_step = False
             # The garbage collector may close the generator in another context.
             with suppress(ValueError):
-                returned.reset(token)
+                for token in tokens:
+                    token.var.reset(token)
+            if is_last:
+                self.end()
 
     def chunks(self, content: Generator[object]) -> Generator[object]:
         try:
-            with closing(content):
-                while True:
-                    with self._step():
-                        chunk = next(content, _END)
-                    if chunk is _END:
-                        return
-                    yield chunk
+            while True:
+                self._check()
+                with self._step():
+                    chunk = next(content, _END)
+                if chunk is _END:
+                    return
+                yield chunk
         finally:
-            self.end()
+            with self._step(is_last=True):
+                content.close()
 
     async def chunks_async(self, content: AsyncGenerator[object]) -> AsyncGenerator[object]:
         try:
-            async with aclosing(content):
-                while True:
-                    with self._step():
-                        chunk = await anext(content, _END)
-                    if chunk is _END:
-                        return
-                    yield chunk
+            while True:
+                self._check()
+                with self._step():
+                    chunk = await anext(content, _END)
+                if chunk is _END:
+                    return
+                yield chunk
         finally:
-            self.end()
+            with self._step(is_last=True):
+                await content.aclose()
 
 
 def make_way(lock: LockBase[Any]) -> None:
@@ -115,43 +125,60 @@ def _open_streams() -> list[_Stream]:
     return [stream for stream in streams if stream is not None and stream.is_open]
 
 
-def hold_for_response(result: object, lease: LeaseBase) -> None:
-    """If a function's result streams a generator, takes the release over from the lease's scope."""
-    django, starlette = sys.modules.get("django.http"), sys.modules.get("starlette.responses")
-    response: Any = result
-    if isinstance(result, getattr(django, "StreamingHttpResponse", ())):
+def hold_for_response(
+    result: object, lease: LeaseBase, current: ContextVar[Any] | None = None
+) -> None:
+    """If a function's result streams a generator, takes the release over from the lease's scope.
+
+    `current` is the variable behind `current_lease()`, which is set while the generator runs.
+    """
+    # A view of Flask may return its response with a status or headers.
+    response: Any = result[0] if type(result) is tuple and result else result
+    if _is_instance(response, "werkzeug.wrappers", "Response"):
+        if _has_work_left(content := response.response) and lease.is_held():
+            stream = _take_over(lease, current)
+            response.response = stream.chunks(content)
+            response.call_on_close(content.close)
+            response.call_on_close(stream.end)
+    elif _is_instance(response, "django.http", "StreamingHttpResponse"):
         is_file = getattr(response, "file_to_stream", None) is not None
         if not is_file and _has_work_left(response._iterator) and lease.is_held():
-            stream = _take_over(lease)
+            stream = _take_over(lease, current)
             chunks = stream.chunks_async if response.is_async else stream.chunks
-            response.streaming_content = chunks(response._iterator)
+            response.streaming_content = body = chunks(response._iterator)
+            if isinstance(body, GeneratorType):
+                # Django would close the inner generator first, outside a step.
+                response._resource_closers.insert(0, body.close)
             response._resource_closers.append(stream.end)
-    elif isinstance(result, getattr(starlette, "StreamingResponse", ())):
+    elif _is_instance(response, "starlette.responses", "StreamingResponse"):
         if _has_work_left(response.body_iterator) and lease.is_held():
-            _hold_in_starlette(response, _take_over(lease))
+            _hold_in_starlette(response, _take_over(lease, current))
+
+
+def _is_instance(value: object, module: str, name: str) -> bool:
+    """Like `isinstance`, without importing a framework that the program does not use."""
+    return isinstance(value, getattr(sys.modules.get(module), name, ()))
 
 
 def _has_work_left(content: object) -> bool:
-    """Whether a response's content is a generator that has not begun, unlike a list or a file."""
-    if isinstance(content, AsyncGeneratorType):
-        if content.ag_frame is None or not is_unstarted(content):
-            return False
+    """Whether a response's content is a generator that has not ended, unlike a list or a file.
+
+    The generator may have begun, as that of Flask's `stream_with_context` has.
+    """
+    if isinstance(content, AsyncGeneratorType) and content.ag_frame is not None:
         if content.__name__ != "iterate_in_threadpool":
             return True
         # Starlette wraps every synchronous content in this generator.
         content = content.ag_frame.f_locals.get("iterator")
-    return (
-        isinstance(content, GeneratorType)
-        and inspect.getgeneratorstate(content) == inspect.GEN_CREATED
-    )
+    return isinstance(content, GeneratorType) and content.gi_frame is not None
 
 
-def _take_over(lease: LeaseBase) -> _Stream:
+def _take_over(lease: LeaseBase, current: ContextVar[Any] | None) -> _Stream:
     # The caller's transaction must keep the lease, too, and lends it to the stream.
     if _kept.finders and (transactions := _kept.find_open()) and _kept.keep(lease, transactions):
         _kept.lend(transactions, lease._lock)
     end_scope(lease)
-    stream = _Stream(lease)
+    stream = _Stream(lease, current)
     lease._is_streamed = True
     returned.set(tuple(map(ref, (*_open_streams(), stream))))
     return stream
