@@ -81,6 +81,16 @@ def test_the_arguments_choose_the_lock(app: Any) -> None:
     assert name(define(app, name="named", lock_name="customer-{customer}"), 1) == "customer-1"
 
 
+def test_a_hash_tag_in_lock_name_needs_doubled_braces(app: Any) -> None:
+    def clean() -> None: ...
+
+    task = app.task(base=LockedTask, lock_name="{billing}:cleanup", shared=False)(clean)
+    with pytest.raises(fencelock.InvalidArgumentError, match=r"write \{\{billing\}\}"):
+        task.lock_for((), {})
+    task.lock_name = "{{billing}}:cleanup"
+    assert task.lock_for((), {}).name == "{billing}:cleanup"
+
+
 def test_an_id_and_its_text_name_one_lock(app: Any) -> None:
     task, key = define(app, name="send"), uuid.uuid4()
 

@@ -235,7 +235,10 @@ class LockedTask(celery.Task):  # type: ignore[misc]
             try:
                 return NameFormatter().vformat(self.lock_name, (), arguments)
             except KeyError as error:
-                self._reject(f"it has no parameter {error}; correct lock_name")
+                self._reject(
+                    f"it has no parameter {error}; correct lock_name, or for a hash tag write "
+                    f"{{{{{error.args[0]}}}}}"
+                )
             except (AttributeError, IndexError, TypeError, ValueError) as error:
                 self._reject(f"its arguments don't fit lock_name ({error}); correct that")
         names = self._key_arguments()
