@@ -1,34 +1,37 @@
 //! Keeps a password in the arguments out of `ps` and out of errors.
 
-use clap::error::{ContextKind, ContextValue};
+use std::sync::LazyLock;
 
-/// Whether a URL or a connection string may have a password, before an `@` or in a parameter.
-fn may_have_password(text: &[u8]) -> bool {
-    text.contains(&b'@') || text.contains(&b'=')
+/// The arguments that are URLs or connection strings with a password, wherever they stand. They are
+/// read before [`erase_urls`] overwrites them.
+static SECRETS: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let words = std::env::args_os().filter_map(|word| word.into_string().ok());
+    let values = words.map(|word| word.strip_prefix("--url=").map_or(word.clone(), str::to_owned));
+    values.filter(|word| has_password(word)).collect()
+});
+
+/// Whether a word has a password, as `scheme://user:password@host` or in a parameter.
+pub(crate) fn has_password(word: &str) -> bool {
+    let login = word.split_once(":/").and_then(|(_, rest)| rest.rsplit_once('@'));
+    let mut parameters = word.split(['?', '&', ',', ';', ' ']).skip(1);
+    login.is_some_and(|(login, _)| login.contains(':'))
+        || parameters.any(|it| it.to_ascii_lowercase().starts_with("password="))
 }
 
-/// Keeps clap from quoting a URL that was given without `--url`.
-pub(crate) fn hide_in_error(error: &mut clap::Error) {
-    for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand]
-    {
-        if let Some(ContextValue::String(word)) = error.get(kind)
-            && (word.contains(":/") || word.to_ascii_lowercase().contains("password="))
-            && may_have_password(word.as_bytes())
-        {
-            error.insert(kind, ContextValue::String("<URL>".to_owned()));
-            let tip = "give a URL by FENCELOCK_URL or --url";
-            error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
-        }
-    }
+/// Replaces each argument with a password that a message quotes.
+pub(crate) fn hide_urls(message: &str) -> String {
+    SECRETS.iter().fold(message.to_owned(), |text, url| text.replace(url, "<URL>"))
 }
 
-/// Overwrites the value of `--url` in this process's memory, from where `ps` shows it to every user.
+/// Overwrites the arguments that may have a password in this process's memory, from where `ps` shows
+/// them to every user.
 /// Call it after the arguments are parsed, and before another thread starts.
 #[cfg(any(target_os = "linux", target_os = "macos"))]
 #[expect(unsafe_code, reason = "the standard library gives only copies of the arguments")]
-pub(crate) fn erase_url() {
+pub(crate) fn erase_urls() {
     use std::os::unix::ffi::OsStringExt;
 
+    LazyLock::force(&SECRETS);
     let words: Vec<_> = std::env::args_os().map(OsStringExt::into_vec).collect();
     let (mut place, mut follows_option) = (first_argument(), false);
     for word in &words {
@@ -39,8 +42,11 @@ pub(crate) fn erase_url() {
             // A dynamic loader that was called with `--argv0` has put another name in.
             return;
         }
+        // A mistyped URL can have its password anywhere before an `@`, or in any parameter.
         let url = if follows_option { Some(&word[..]) } else { word.strip_prefix(b"--url=") };
-        if let Some(url) = url.filter(|url| may_have_password(url)) {
+        let url = url.filter(|url| url.contains(&b'@') || url.contains(&b'='));
+        let is_secret = SECRETS.iter().any(|secret| secret.as_bytes() == word);
+        if let Some(url) = url.or(is_secret.then_some(word)) {
             original[word.len() - url.len()..word.len()].fill(b'*');
         }
         (place, follows_option) = (original.as_mut_ptr_range().end, word == b"--url");
@@ -49,7 +55,7 @@ pub(crate) fn erase_url() {
 
 /// Windows shows a command line only to its own user and to administrators.
 #[cfg(not(any(target_os = "linux", target_os = "macos")))]
-pub(crate) fn erase_url() {}
+pub(crate) fn erase_urls() {}
 
 #[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "the standard library gives only copies of the arguments")]

@@ -199,14 +199,18 @@ fn main() -> ExitCode {
         Ok(program) => program,
         Err(mut error) => {
             correct_tip(&mut error);
-            arguments::hide_in_error(&mut error);
             let code = if error.use_stderr() { exit::USAGE } else { 0 };
+            let (text, hidden) = (error.to_string(), arguments::hide_urls(&error.to_string()));
             // If printing fails, there is nowhere to report that.
-            let _ = error.print();
+            let _ = if hidden == text {
+                error.print()
+            } else {
+                writeln!(std::io::stderr(), "{hidden}\nGive a URL by FENCELOCK_URL or --url.")
+            };
             return code.into();
         }
     };
-    arguments::erase_url();
+    arguments::erase_urls();
     let done = match program.command {
         Command::Run(run) => run.execute(),
         Command::Ls(ls) => ls.execute(),

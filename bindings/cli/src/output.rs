@@ -89,6 +89,7 @@ pub(crate) fn print_json(value: &serde_json::Value) {
 
 /// Prints a message to standard error, with the program's name before it.
 pub(crate) fn print_notice(message: &str) {
+    let message = crate::arguments::hide_urls(message);
     let lines: Vec<_> = message.lines().map(escape_controls).collect();
     write(format!("fencelock: {}\n", lines.join("\n")));
 }

@@ -44,8 +44,10 @@ def test_a_running_command_does_not_show_its_url(
     assert "job sleep 600" in shown and "hunter2" not in shown, shown
 
 
-@pytest.mark.parametrize("words", [[], ["doctor"], ["show", "a"]])
-def test_a_url_without_its_option_is_not_quoted(words: list[str]) -> None:
-    done = fencelock(*words, "redis://:hunter2@127.0.0.1:1")
-    assert done.returncode == 64
-    assert "--url" in done.stderr and "hunter2" not in done.stderr, done.stderr
+@pytest.mark.parametrize(
+    "words", ["URL", "doctor URL", "run -w URL job true", "run URL -- true", "run job URL -- true"]
+)
+def test_a_misplaced_url_is_not_quoted(words: str) -> None:
+    done = fencelock(*words.replace("URL", "redis://:hunter2@127.0.0.1:1").split())
+    assert done.returncode in {64, 127}
+    assert "URL" in done.stderr and "hunter2" not in done.stderr, done.stderr
