@@ -150,6 +150,19 @@ class TestTransactions < Minitest::Test
     assert @other.once("j", "1", timeout: 0) { nil }
   end
 
+  # PostgreSQL answers the COMMIT of a failed transaction with a rollback, and reports no error.
+  def test_a_commit_that_rolls_back_leaves_the_job_undone
+    job = lambda do
+      Row.transaction do
+        assert @client.once("j", "1") { nil }
+        assert_raises(ActiveRecord::StatementInvalid) { connection.execute("SELECT 1 / 0") }
+      end
+    end
+    job.call
+    OtherDatabase.transaction { 2.times { job.call } }
+    assert @other.once("j", "1", timeout: 0) { nil }
+  end
+
   def test_a_loss_rolls_back_a_manual_commit
     connection.begin_transaction
     write

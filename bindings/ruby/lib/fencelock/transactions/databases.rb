@@ -15,6 +15,14 @@ module Fencelock
         # Returns the first joinable transaction of a connection. Those that wrap Rails' tests are not joinable.
         def outermost(manager) = manager.instance_variable_get(:@stack).find(&:joinable?)
 
+        # Whether a statement has failed in a transaction of PostgreSQL. The server then answers the COMMIT with a
+        # rollback, which Active Record takes for a success.
+        def failed?(connection)
+          # `raw_connection` would turn off lazy transactions. Before Rails 7.1, the variable is `@connection`.
+          raw = connection.instance_variable_get(:@raw_connection) || connection.instance_variable_get(:@connection)
+          raw.respond_to?(:transaction_status) && !raw.finished? && raw.transaction_status == ::PG::PQTRANS_INERROR
+        end
+
         # Makes the caller's next queries reach the databases, so that they see the writes of a lock's last holder.
         def clear_query_caches
           # Before Rails 7.2, the cache belongs to the connection.

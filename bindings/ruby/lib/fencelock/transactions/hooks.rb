@@ -32,6 +32,7 @@ module Fencelock
 
           begin
             keeper.check
+            keeper.undo_jobs if Databases.failed?(connection)
             super
           rescue ::ActiveRecord::ActiveRecordError
             has_database_failed = true

@@ -42,6 +42,11 @@ module Fencelock
 
       def job_done?(lease) = @jobs[lease]&.all? { |state| state.committed? || !state.finalized? }
 
+      # Keeps the finished jobs from being marked as done, also by other databases, whose keepers share the arrays.
+      def undo_jobs
+        @jobs.each_value { |states| states << ::ActiveRecord::ConnectionAdapters::TransactionState.new(:rolledback) }
+      end
+
       # Raises {LockLostError} unless the transaction may commit. It asks the servers.
       def check
         return Fencelock.call_uniffi { FencelockCalls.check_transaction(@number) } unless @has_ended
