@@ -7,6 +7,7 @@ import org.springframework.transaction.TransactionStatus
 import org.springframework.transaction.support.ResourceTransactionManager
 import org.springframework.transaction.support.TransactionSynchronization
 import org.springframework.transaction.support.TransactionSynchronizationManager
+import java.sql.Connection
 import java.util.concurrent.ConcurrentLinkedDeque
 
 /**
@@ -44,6 +45,19 @@ internal class SpringTransaction private constructor(
     /** What the transaction keeps. It is made at its first use, so a transaction without locks costs no native call. */
     val kept: Transaction get() = keptIfAny ?: Transaction().also { keptIfAny = it }
 
+    /** Runs once after the commit or rollback, before the program's hooks. It must not throw. */
+    @Volatile
+    var afterEnd: Runnable? = null
+
+    /** Throws a [LockLostException] unless the transaction may commit. Undoes its jobs if the commit will roll back. */
+    fun prepareCommit() {
+        val kept = keptIfAny ?: return
+        kept.check()
+        if (kept.hasJobs && TransactionSynchronizationManager.getResourceMap().values.any(::hasFailedInPostgres)) {
+            kept.undoJobs()
+        }
+    }
+
     fun markSavepoint(savepoint: Any) {
         keptIfAny?.markSavepoint(savepoint)
     }
@@ -61,6 +75,7 @@ internal class SpringTransaction private constructor(
     private fun finish(isCommitted: Boolean) {
         isOver = true
         keptIfAny?.end(isCommitted)
+        afterEnd?.also { afterEnd = null }?.run()
     }
 
     private fun isJoinedBy(other: Any?): Boolean =
@@ -105,9 +120,7 @@ internal class SpringTransaction private constructor(
 
     /** Checks the leases if no manager reports the commit. The default order is the last one. */
     private inner class LastHook : TransactionSynchronization {
-        override fun beforeCommit(readOnly: Boolean) {
-            keptIfAny?.check()
-        }
+        override fun beforeCommit(readOnly: Boolean) = prepareCommit()
     }
 
     companion object {
@@ -166,15 +179,22 @@ internal class SpringTransaction private constructor(
     }
 }
 
+/**
+ * Whether a statement has failed on the PostgreSQL connection of this holder. The server then answers the COMMIT with a
+ * rollback, which the driver reports as a success. Other holders and drivers give false.
+ */
+private fun hasFailedInPostgres(holder: Any): Boolean = runCatching {
+    val connection = holder.callIfPresent("getConnection") as? Connection ?: return false
+    val driverType = Class.forName("org.postgresql.core.BaseConnection", false, connection.javaClass.classLoader)
+    connection.unwrap(driverType).callIfPresent("getTransactionState").toString() == "FAILED"
+}.getOrDefault(false)
+
 private val hasSpring = runCatching {
     val name = "org.springframework.transaction.support.TransactionSynchronizationManager"
     Class.forName(name, false, Lease::class.java.classLoader)
 }.isSuccess
 
-/**
- * Returns the open transactions of this thread, the innermost first. A suspended one also lends its leases, as it can't
- * end while the thread waits.
- */
+/** Returns the open transactions of this thread, the innermost first, also those that are suspended. */
 internal fun transactionsAround(): List<SpringTransaction> =
     if (hasSpring) SpringTransaction.all().filterNot { it.isOver } else emptyList()
 

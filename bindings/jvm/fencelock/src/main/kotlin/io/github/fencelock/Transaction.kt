@@ -35,7 +35,11 @@ internal class Transaction {
         scheduleSweep()
     }
 
+    val hasJobs: Boolean get() = jobs.isNotEmpty()
+
     fun add(job: FinishedJob) = jobs.addLast(job)
+
+    fun undoJobs() = jobs.forEach(FinishedJob::undo)
 
     /** Runs an action at the end, after the release of the kept leases. */
     fun postpone(action: () -> Unit) {

@@ -2,9 +2,10 @@ package io.github.fencelock
 
 import io.github.fencelock.generated.transactionTimeoutNote
 
-/** An acquire of these locks inside transactions, which lend it the leases that they keep. */
+/** An acquire of these locks inside transactions. Those that are not suspended lend it their kept leases. */
 internal class TransactionAcquire(around: List<SpringTransaction>, locks: List<Lock>, givenTimeout: Long) {
-    private val keepers = around.mapNotNull { it.keptIfAny }
+    private val joined = joinedTransactions()
+    private val keepers = joined.mapNotNull { it.keptIfAny }
     private val numbers = keepers.map { it.number }
 
     /** For each lock, the lent lease; null if the lock must be acquired. */
@@ -15,6 +16,7 @@ internal class TransactionAcquire(around: List<SpringTransaction>, locks: List<L
         private set
 
     init {
+        locks.forEach(SuspendedTransactions(around - joined.toSet())::checkNoneBlocks)
         givingBackOnFailure {
             for (lock in locks) {
                 val plan = lock.prepareAcquire(numbers)

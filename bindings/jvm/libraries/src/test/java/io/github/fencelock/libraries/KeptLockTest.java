@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import io.github.fencelock.Client;
 import io.github.fencelock.Lease;
 import io.github.fencelock.LockLostException;
+import io.github.fencelock.WouldDeadlockException;
 import io.github.fencelock.spring.boot.CurrentLease;
 import io.github.fencelock.spring.boot.FencelockAutoConfiguration;
 import io.github.fencelock.spring.boot.Locked;
@@ -22,10 +23,13 @@ import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
+import org.aopalliance.intercept.MethodInterceptor;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.springframework.aop.ProxyMethodInvocation;
+import org.springframework.aop.framework.Advised;
 import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.aop.target.SingletonTargetSource;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
@@ -81,6 +85,17 @@ class KeptLockTest {
 
     @Locked(value = "a", untilCommit = false)
     public void withoutRows() {}
+
+    @Locked("a")
+    public void around(Runnable work) {
+      work.run();
+    }
+
+    @Locked("a")
+    @Transactional(propagation = Propagation.SUPPORTS)
+    public void aroundIfSupported(Runnable work) {
+      work.run();
+    }
 
     @Locked("required")
     @Transactional
@@ -258,10 +273,74 @@ class KeptLockTest {
       context.getBean(Separate.class).inherits();
       in("shop", Propagation.NOT_SUPPORTED, none -> methods.required());
       assertThat(taken()).isEmpty();
-      methods.plain("new");
-      methods.requiresNew(() -> {});
-      assertThat(taken()).as("a lock that was kept before").containsExactly("new");
     });
+  }
+
+  @Test
+  void aMethodThatSuspendsTheKeeperOfItsLockIsRefused() {
+    in("shop", status -> {
+      Stream.of("new", "notSupported", "a").forEach(methods::plain);
+      for (Runnable call : List.<Runnable>of(() -> methods.requiresNew(() -> {}), methods::notSupported,
+          () -> in("shop", Propagation.REQUIRES_NEW, inner -> methods.plain("a")))) {
+        assertThatThrownBy(call::run).isInstanceOf(WouldDeadlockException.class).hasMessageContaining("suspended");
+      }
+      in("audit", inner -> methods.plain("a"));
+      assertThat(taken()).containsExactly("a", "new", "notSupported");
+    });
+    assertThat(taken()).isEmpty();
+  }
+
+  @Test
+  void theLockIsFreeInTheHooksOfTheMethodsOwnTransaction() {
+    List<List<String>> seen = new ArrayList<>();
+    Runnable look = () -> seen.add(taken());
+    Runnable work = () -> {
+      TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+        @Override
+        public void afterCompletion(int outcome) {
+          look.run();
+          methods.requiresNew(look);
+        }
+      });
+      in("shop", Propagation.REQUIRES_NEW, inner -> {});
+      look.run();
+    };
+    methods.requiresNew(work);
+    in("shop", status -> methods.requiresNew(work));
+    assertThatThrownBy(() -> methods.requiresNew(() -> {
+      work.run();
+      throw new ArithmeticException();
+    })).isInstanceOf(ArithmeticException.class).hasNoSuppressedExceptions();
+    // Each call looks in its body, in its hook, and in the hook's own locked call.
+    assertThat(seen).hasToString("[[new], [], [new], [new], [], [new], [new], [], [new]]");
+  }
+
+  @Test
+  void aMethodWithoutItsOwnTransactionHoldsItsLockUntilItReturns() {
+    Runnable work = () -> {
+      in("shop", status -> {});
+      methods.required();
+      assertThat(taken()).containsExactly("a");
+    };
+    methods.around(work);
+    methods.aroundIfSupported(work);
+  }
+
+  @Test
+  void aRetryInsideTheLockRunsLocked() {
+    ((Advised) methods).addAdvice(1, (MethodInterceptor) call -> {
+      assertThatThrownBy(((ProxyMethodInvocation) call).invocableClone()::proceed)
+          .isInstanceOf(ArithmeticException.class);
+      return call.proceed();
+    });
+    List<List<String>> seen = new ArrayList<>();
+    methods.requiresNew(() -> {
+      seen.add(taken());
+      if (seen.size() == 1) {
+        throw new ArithmeticException();
+      }
+    });
+    assertThat(seen).containsExactly(List.of("new"), List.of("new"));
   }
 
   @Test

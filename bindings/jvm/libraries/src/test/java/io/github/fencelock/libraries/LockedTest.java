@@ -51,7 +51,6 @@ import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.annotation.EnableTransactionManagement;
 import org.springframework.transaction.annotation.Transactional;
-import org.springframework.transaction.interceptor.TransactionAspectSupport;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
@@ -91,12 +90,11 @@ class LockedTest {
     @Transactional
     public void add(int id) {
       sql.update("UPDATE invoice SET total = ? WHERE id = ?", total(id) + 1, id);
-      boolean isOwn = TransactionAspectSupport.currentTransactionStatus().isNewTransaction();
       Lease lease = CurrentLease.get();
       TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
         @Override
         public void afterCommit() {
-          assertThat(lease.isHeld()).as("the lock outlasts only the method's own commit").isEqualTo(isOwn);
+          assertThat(lease.isHeld()).as("held after the commit").isFalse();
         }
       });
     }

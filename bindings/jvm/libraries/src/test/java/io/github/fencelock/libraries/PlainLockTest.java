@@ -5,6 +5,7 @@ import static java.util.concurrent.TimeUnit.MINUTES;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 
 import io.github.fencelock.AcquireTimeoutException;
 import io.github.fencelock.Client;
@@ -15,6 +16,7 @@ import io.github.fencelock.Leases;
 import io.github.fencelock.LockLostException;
 import io.github.fencelock.NotHeldException;
 import io.github.fencelock.ThreadLock;
+import io.github.fencelock.WouldDeadlockException;
 import io.github.fencelock.shedlock.FencelockLockProvider;
 import java.nio.file.Path;
 import java.sql.Connection;
@@ -26,16 +28,20 @@ import java.util.concurrent.FutureTask;
 import java.util.concurrent.locks.Lock;
 import java.util.stream.Stream;
 import net.javacrumbs.shedlock.core.LockConfiguration;
+import org.assertj.core.api.ThrowableAssert.ThrowingCallable;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.EnumSource;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.TransactionSystemException;
+import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionSynchronizationUtils;
@@ -203,12 +209,36 @@ class PlainLockTest {
     separate.setPropagationBehavior(TransactionDefinition.PROPAGATION_REQUIRES_NEW);
     inTransaction(status -> {
       client.lock("a").acquire().close();
-      separate.executeWithoutResult(inner -> Stream.of("a", "b").forEach(name -> {
-        Lock lock = client.lock(name).reentrant();
+      separate.executeWithoutResult(inner -> {
+        Lock lock = client.lock("b").reentrant();
         assertThat(lock.tryLock()).isTrue();
         lock.unlock();
-      }));
+      });
       assertThat(taken()).containsExactly("a");
+    });
+    assertThat(taken()).isEmpty();
+  }
+
+  @ParameterizedTest
+  @EnumSource(names = {"REQUIRES_NEW", "NOT_SUPPORTED"})
+  void aSuspendedTransactionSharesNoLease(Propagation propagation) {
+    TransactionTemplate separate = new TransactionTemplate(manager);
+    separate.setPropagationBehavior(propagation.value());
+    var reader = client.lock("b").shared(true);
+    inTransaction(status -> {
+      client.lock("a").acquire().close();
+      Lease read = reader.acquire();
+      read.close();
+      separate.executeWithoutResult(inner -> {
+        for (ThrowingCallable request : List.<ThrowingCallable>of(client.lock("a")::acquire,
+            client.lock("a").shared(true)::acquire, client.lockAll("c", "a")::acquire, client.lock("b")::acquire)) {
+          assertThatThrownBy(request).isInstanceOf(WouldDeadlockException.class).hasMessageContaining("suspended");
+        }
+        try (Lease second = assertDoesNotThrow(() -> reader.acquire())) {
+          assertThat(second).as("a second reader").isNotSameAs(read);
+        }
+      });
+      assertThat(taken()).contains("a").doesNotContain("c");
     });
     assertThat(taken()).isEmpty();
   }

@@ -1,5 +1,8 @@
 package io.github.fencelock.libraries;
 
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.params.provider.Arguments.argumentSet;
 
 import com.zaxxer.hikari.HikariDataSource;
@@ -17,9 +20,11 @@ import java.util.Map;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.function.ThrowingSupplier;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.Arguments;
+import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.MethodSource;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.core.env.MapPropertySource;
@@ -27,6 +32,7 @@ import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.DelegatingDataSource;
 import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.support.TransactionTemplate;
 
 /** Runs the table of conformance/transactions, with the data in PostgreSQL. */
 class ProgramsTest {
@@ -108,5 +114,18 @@ class ProgramsTest {
   @MethodSource
   void slow(Statement program, Setup setup) {
     quick(program, setup);
+  }
+
+  /** PostgreSQL answers the COMMIT of a failed transaction with a rollback, and the driver reports no error. */
+  @ParameterizedTest
+  @EnumSource
+  void aCommitThatRollsBackFinishesNoJob(Setup setup) {
+    Program.Stage stage = STAGES.get(setup);
+    ThrowingSupplier<Boolean> job = () -> CLIENTS.get(setup).once("failed-" + setup, "tick").run(lease -> {});
+    new TransactionTemplate(stage.manager()).executeWithoutResult(status -> {
+      assertThat(assertDoesNotThrow(job)).isTrue();
+      assertThatThrownBy(() -> stage.sql().execute("SELECT 1 / 0")).hasMessageContaining("division by zero");
+    });
+    assertThat(assertDoesNotThrow(job)).as("the job runs again").isTrue();
   }
 }

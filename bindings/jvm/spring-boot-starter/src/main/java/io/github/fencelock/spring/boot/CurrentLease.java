@@ -8,8 +8,13 @@ import io.github.fencelock.NotHeldException;
 public final class CurrentLease {
   private static final ThreadLocal<Call> INNERMOST = new ThreadLocal<>();
 
-  /** A running call of a locked method. {@code outer} is the call around it, or null. */
-  private record Call(Client client, Lease lease, Call outer) {}
+  /** A running call of a locked method. {@code outer} is the call around it. It and {@code own} may be null. */
+  private record Call(Client client, Lease lease, OwnTransaction own, Call outer) {
+    /** False in the hooks of the method's own transaction. */
+    boolean holdsLock() {
+      return own == null || !own.hasEnded();
+    }
+  }
 
   private CurrentLease() {}
 
@@ -35,15 +40,20 @@ public final class CurrentLease {
   /** Returns the lease of this lock if this thread is in a locked method that holds it, and otherwise null. */
   static Lease find(Client client, String name) {
     for (Call call = INNERMOST.get(); call != null; call = call.outer()) {
-      if (call.client() == client && call.lease().getName().equals(name)) {
+      if (call.holdsLock() && call.client() == client && call.lease().getName().equals(name)) {
         return call.lease();
       }
     }
     return null;
   }
 
-  static void enter(Client client, Lease lease) {
-    INNERMOST.set(new Call(client, lease, INNERMOST.get()));
+  /** Returns what ends the lock of the innermost locked method before that returns; null if nothing does. */
+  static OwnTransaction ownTransaction() {
+    return exists() ? INNERMOST.get().own() : null;
+  }
+
+  static void enter(Client client, Lease lease, OwnTransaction own) {
+    INNERMOST.set(new Call(client, lease, own, INNERMOST.get()));
   }
 
   static void leave() {
@@ -59,7 +69,9 @@ public final class CurrentLease {
   static void checkNoneIsLost() {
     for (Call call = INNERMOST.get(); call != null; call = call.outer()) {
       try {
-        call.lease().check();
+        if (call.holdsLock()) {
+          call.lease().check();
+        }
       } catch (NotHeldException givenUp) {
         // The method has ended the lease itself, such as by detach. That is no loss.
       }

@@ -1,12 +1,15 @@
 package io.github.fencelock.spring.boot;
 
+import io.github.fencelock.Lock;
 import io.github.fencelock.SpringTransaction;
+import io.github.fencelock.SuspendedTransactions;
 import java.lang.reflect.Method;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Optional;
 import java.util.stream.Stream;
+import org.aopalliance.aop.Advice;
 import org.aopalliance.intercept.MethodInvocation;
 import org.springframework.aop.Advisor;
 import org.springframework.aop.PointcutAdvisor;
@@ -49,6 +52,30 @@ final class JoinedTransactions {
     }
   }
 
+  /** Refuses a call whose lock is kept by a transaction that the call suspends, which happens after the acquire. */
+  static void checkNoSuspendedBlocks(Lock lock, MethodInvocation call, Advisor lockAdvisor) {
+    List<SpringTransaction> suspended = new ArrayList<>(SpringTransaction.bound());
+    suspended.removeAll(all(call, lockAdvisor));
+    new SuspendedTransactions(suspended).checkNoneBlocks(lock);
+  }
+
+  /**
+   * Prepares for the transaction that the call itself may begin. Returns null if the method is not transactional, or if
+   * other advice lies between its lock and its transaction: a retry there would run unlocked after the first attempt.
+   */
+  static OwnTransaction own(MethodInvocation call, Advisor lockAdvisor) {
+    Class<?> type = AopUtils.getTargetClass(call.getThis());
+    Advice next = advisorsInside(call, lockAdvisor)
+        .filter(advisor -> advisor != lockAdvisor && isAppliedTo(advisor, call, type))
+        .findFirst().map(Advisor::getAdvice).orElse(null);
+    if (!(next instanceof TransactionInterceptor interceptor)) {
+      return null;
+    }
+    return Optional.ofNullable(attributeOf(interceptor, call, type))
+        .flatMap(attribute -> managerOf(interceptor, attribute, type))
+        .map(manager -> new OwnTransaction(manager, open(call, lockAdvisor))).orElse(null);
+  }
+
   private static List<SpringTransaction> all(MethodInvocation call, Advisor lockAdvisor) {
     // Statements run in each open transaction unless its own manager suspends it, also without an annotation.
     List<SpringTransaction> joined = new ArrayList<>(SpringTransaction.bound());
@@ -58,14 +85,18 @@ final class JoinedTransactions {
     Class<?> type = AopUtils.getTargetClass(call.getThis());
     advisorsInside(call, lockAdvisor).forEach(advisor -> {
       if (advisor.getAdvice() instanceof TransactionInterceptor interceptor && isAppliedTo(advisor, call, type)) {
-        TransactionAttribute attribute =
-            interceptor.getTransactionAttributeSource().getTransactionAttribute(call.getMethod(), type);
+        TransactionAttribute attribute = attributeOf(interceptor, call, type);
         if (attribute != null && !isJoining(attribute)) {
           managerOf(interceptor, attribute, type).map(SpringTransaction::joinedBy).ifPresent(joined::remove);
         }
       }
     });
     return joined;
+  }
+
+  private static TransactionAttribute attributeOf(
+      TransactionInterceptor interceptor, MethodInvocation call, Class<?> type) {
+    return interceptor.getTransactionAttributeSource().getTransactionAttribute(call.getMethod(), type);
   }
 
   private static boolean isJoining(TransactionAttribute attribute) {
@@ -91,8 +122,8 @@ final class JoinedTransactions {
   }
 
   private static boolean isAppliedTo(Advisor advisor, MethodInvocation call, Class<?> type) {
-    return advisor instanceof PointcutAdvisor selective
-        && Pointcuts.matches(selective.getPointcut(), call.getMethod(), type, call.getArguments());
+    return !(advisor instanceof PointcutAdvisor selective)
+        || Pointcuts.matches(selective.getPointcut(), call.getMethod(), type, call.getArguments());
   }
 
   private static Optional<TransactionManager> managerOf(

@@ -76,20 +76,29 @@ final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
     Lease outer = CurrentLease.find(client(), name);
     if (outer != null) {
       outer.check();
-      return proceed(call, method, outer);
+      return proceed(call, method, outer, null);
     }
     if (HAS_TRANSACTIONS && method.untilCommit) {
       JoinedTransactions.checkNoneIsOver(method, call, this);
     }
+    if (HAS_TRANSACTIONS) {
+      JoinedTransactions.checkNoSuspendedBlocks(client().lock(name), call, this);
+    }
+    // The work of a future may outlast the transaction.
+    OwnTransaction own = HAS_TRANSACTIONS && !method.returnsAsyncFuture ? JoinedTransactions.own(call, this) : null;
     Lease lease = method.acquire(client(), name);
     // A method that throws may have written too, and its caller may still commit.
-    try (AutoCloseable release = () -> release(lease, call)) {
-      return proceed(call, method, lease);
+    try (AutoCloseable release = () -> release(lease, call, own)) {
+      return proceed(call, method, lease, own);
     }
   }
 
-  private void release(Lease lease, MethodInvocation call) {
-    lease.closeIn(HAS_TRANSACTIONS ? JoinedTransactions.open(call, this) : List.of());
+  private void release(Lease lease, MethodInvocation call, OwnTransaction own) {
+    if (own != null && own.hasEnded()) {
+      own.throwReleaseFailure();
+    } else {
+      lease.closeIn(HAS_TRANSACTIONS ? JoinedTransactions.open(call, this) : List.of());
+    }
   }
 
   /** Holds no mutex during the lookup: a thread that makes a bean has Spring's, and may call a locked method. */
@@ -100,8 +109,8 @@ final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
     return client;
   }
 
-  private Object proceed(MethodInvocation call, LockedMethod method, Lease lease) throws Throwable {
-    CurrentLease.enter(client(), lease);
+  private Object proceed(MethodInvocation call, LockedMethod method, Lease lease, OwnTransaction own) throws Throwable {
+    CurrentLease.enter(client(), lease, own);
     try {
       Object result = call.proceed();
       method.awaitWork(result);

@@ -40,8 +40,8 @@ final class LockedMethod {
       Pattern.compile("(?=.)(\\d+d)?(\\d+h)?(\\d+m)?(\\d+s)?(\\d+ms)?");
 
   final boolean untilCommit;
+  final boolean returnsAsyncFuture;
   private final Method method;
-  private final boolean returnsAsyncFuture;
   private final List<String> parameterNames;
   private final List<Expression> nameParts;
   private final Duration timeout;

@@ -54,6 +54,11 @@ final class TransactionWatcher implements BeanPostProcessor, PriorityOrdered {
       }
       if (status.isNewTransaction()) {
         SpringTransaction.begin(manager, status);
+        OwnTransaction own = CurrentLease.ownTransaction();
+        SpringTransaction begun = SpringTransaction.of(status);
+        if (own != null && begun != null) {
+          own.noteBegin(manager, begun);
+        }
       } else if (joined() != null) {
         // Synchronizations hear of savepoints only since Spring 6.2, and not of those of an outer manager.
         joined().markSavepoint(status);
@@ -71,8 +76,8 @@ final class TransactionWatcher implements BeanPostProcessor, PriorityOrdered {
       if ((CurrentLease.exists() || keptBy(ending) != null) && !status.isReadOnly() && !status.isRollbackOnly()) {
         status.flush();
       }
-      if (keptBy(ending) != null) {
-        keptBy(ending).check();
+      if (ending != null) {
+        ending.prepareCommit();
       }
       CurrentLease.checkNoneIsLost();
     }

@@ -1,0 +1,32 @@
+package io.github.fencelock
+
+/**
+ * Transactions that can't end before a call returns, and whose writes that call does not see. They share no lease with
+ * it. The Spring starter uses this class for a method that is about to suspend a transaction.
+ */
+internal class SuspendedTransactions(suspended: List<SpringTransaction>) {
+    private val keepers = suspended.mapNotNull { it.keptIfAny }
+
+    /** Throws a [WouldDeadlockException] if a request for this lock would wait for one of the transactions. */
+    fun checkNoneBlocks(lock: Lock) {
+        if (keepers.isEmpty()) return
+        val canServe = canServe(lock) ?: return
+        // A lease that can't serve a writer is a reader's or a slot's, beside which the server may grant another.
+        if (canServe && canServe(lock.client.lock(lock.name)) == false) return
+        throw WouldDeadlockException(
+            "a suspended transaction of this thread keeps the lock \"${printable(lock.name)}\" until it ends, so the " +
+                "request would wait for itself; make the call without REQUIRES_NEW or NOT_SUPPORTED, or after that " +
+                "transaction, or turn untilCommit off for the earlier request if it protects no rows",
+        ).forLock(lock.name)
+    }
+
+    /** Asks the core whether a kept lease gives all that the request asks for; null if the lock has no such lease. */
+    private fun canServe(lock: Lock): Boolean? = try {
+        lock.prepareAcquire(keepers.map { it.number }).lease?.let { handle ->
+            keepers.firstNotNullOf { it.leases[handle] }.giveBack()
+            true
+        }
+    } catch (_: WouldDeadlockException) {
+        false
+    }
+}
