@@ -301,6 +301,36 @@ def test_a_session_counts_that_a_child_uses_under_the_lock(
         asyncio.run(main())
 
 
+@pytest.mark.parametrize("kind", ["lock", "once"])
+def test_a_task_that_outlives_the_lock_has_its_transaction_to_itself(
+    client: fencelock.Client, url: str, engine: Engine, kind: str
+) -> None:
+    async def main() -> None:
+        has_written, tasks = asyncio.Event(), []
+
+        async def notify() -> None:
+            with Session(engine) as session:
+                await asyncio.gather(deposit_in_task(session))
+                deposit(session)
+                has_written.set()
+                await asyncio.Event().wait()
+
+        async def work() -> None:
+            tasks.append(asyncio.create_task(notify()))
+            await has_written.wait()
+
+        async with fencelock.aio.connect(url) as locks:
+            if kind == "once":
+                assert await locks.once("a", "1", work)
+            else:
+                async with locks.lock("a"):
+                    await work()
+            assert not client.list()
+            assert bool(client.inspect("a@1:done").holders) == (kind == "once")
+
+    asyncio.run(main())
+
+
 def test_a_child_that_began_before_the_acquire_keeps_no_lock(
     client: fencelock.Client, engine: Engine
 ) -> None:

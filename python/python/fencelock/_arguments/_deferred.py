@@ -128,7 +128,7 @@ def refuse_deferred_work(
     elif _is_future(result):
         advice = "wait for its result in the function"
     elif isinstance(result, GeneratorType):
-        advice = "return a list or, in a view, a streaming response"
+        advice = "return a list or, in a view, a streaming response such as Response(generator)"
     elif isinstance(result, AbstractContextManager | AbstractAsyncContextManager):
         advice = "decorate the function that enters it"
     raise TypeError(

@@ -2,14 +2,15 @@
 
 A session may be used in a task or thread that the holder starts, as by `asyncio.wait_for`. Such a
 child inherits a copy of the holder's context, so it reports to an object that both copies share.
+A task that is still running at the release was not awaited, and has its transactions to itself.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, TypeAlias
-from weakref import WeakKeyDictionary, ref
+from typing import TYPE_CHECKING, Any, TypeAlias
+from weakref import WeakKeyDictionary, WeakSet, ref
 
 from fencelock import _native
 from fencelock._scopes._tracking import current_caller
@@ -30,6 +31,7 @@ class _Holder:
     Attributes:
         used: For each transaction, the number of the last acquire that its users were started
             after.
+        tasks: For each transaction, the child tasks of asyncio that have used it.
         loans: The names of the lent leases that are in use, by their owners and their numbers.
     """
 
@@ -37,6 +39,7 @@ class _Holder:
         self.caller = caller
         self.acquires = 0
         self.used: WeakKeyDictionary[Transaction, int] = WeakKeyDictionary()
+        self.tasks: WeakKeyDictionary[Transaction, WeakSet[Any]] = WeakKeyDictionary()
         self.loans: dict[Owners, dict[int, str]] = {}
 
 
@@ -76,7 +79,9 @@ class Hold:
         used = self._holder.used
         # `keyrefs` makes a copy in one step, as a child thread may add a transaction.
         alive = (one for weak in used.keyrefs() if (one := weak()) is not None)
-        return [one for one in alive if not one.has_ended and used[one] >= self._number]
+        found = (one for one in alive if not one.has_ended and used[one] >= self._number)
+        tasks = self._holder.tasks
+        return [one for one in found if all(task.done() for task in tasks.get(one, ()))]
 
     def end(self) -> None:
         """Notes the release."""
@@ -91,6 +96,11 @@ def note_use(transaction: Transaction) -> None:
     for holder, number in _find_holders():
         if holder.used.get(transaction, 0) < number:
             holder.used[transaction] = number
+        weak = current_caller()[1]
+        task = None if weak is None or holder.caller == identify_caller() else weak()
+        # trio has no `done`, as it awaits each task.
+        if hasattr(task, "done"):
+            holder.tasks.setdefault(transaction, WeakSet()).add(task)
 
 
 def find_loans() -> Iterator[tuple[str, Owners]]:

@@ -136,7 +136,8 @@ def _foreign_lock_error(name: str) -> WouldDeadlockError:
     return WouldDeadlockError(
         f"lock {name!r}: another session or connection of this thread or task keeps it until its "
         "commit, and this one can't see that one's changes; commit the first session before you "
-        "acquire the lock again, or use one session for both",
+        "acquire the lock again, use one session for both, or set until_commit=False if the lock "
+        "protects none of the first session's rows",
         lock=name,
     )
 
