@@ -6,9 +6,17 @@ use std::sync::LazyLock;
 /// read before [`erase_urls`] overwrites them.
 static SECRETS: LazyLock<Vec<String>> = LazyLock::new(|| {
     let words = std::env::args_os().filter_map(|word| word.into_string().ok());
-    let values = words.map(|word| word.strip_prefix("--url=").map_or(word.clone(), str::to_owned));
-    values.filter(|word| has_password(word)).collect()
+    words.map(|word| value_of(&word).to_owned()).filter(|value| has_password(value)).collect()
 });
+
+/// Returns a word without its option, as in `--wait=VALUE`, `-w=VALUE` or `-wVALUE`.
+fn value_of(word: &str) -> &str {
+    match word.strip_prefix("--") {
+        Some(long) => long.split_once('=').map_or(word, |(_, value)| value),
+        None if word.starts_with('-') => word.get(2..).unwrap_or(word).trim_start_matches('='),
+        None => word,
+    }
+}
 
 /// Whether a word has a password, as `scheme://user:password@host` or in a parameter.
 pub(crate) fn has_password(word: &str) -> bool {
@@ -45,8 +53,8 @@ pub(crate) fn erase_urls() {
         // A mistyped URL can have its password anywhere before an `@`, or in any parameter.
         let url = if follows_option { Some(&word[..]) } else { word.strip_prefix(b"--url=") };
         let url = url.filter(|url| url.contains(&b'@') || url.contains(&b'='));
-        let is_secret = SECRETS.iter().any(|secret| secret.as_bytes() == word);
-        if let Some(url) = url.or(is_secret.then_some(word)) {
+        let mut secrets = SECRETS.iter().map(String::as_bytes);
+        if let Some(url) = url.or_else(|| secrets.find(|secret| word.ends_with(secret))) {
             original[word.len() - url.len()..word.len()].fill(b'*');
         }
         (place, follows_option) = (original.as_mut_ptr_range().end, word == b"--url");

@@ -45,7 +45,11 @@ def test_a_running_command_does_not_show_its_url(
 
 
 @pytest.mark.parametrize(
-    "words", ["URL", "doctor URL", "run -w URL job true", "run URL -- true", "run job URL -- true"]
+    "words",
+    [
+        *("URL", "doctor URL", "run URL -- true", "run job URL -- true"),
+        *("run -w URL job true", "run -wURL job true", "run --ttl=URL job true"),
+    ],
 )
 def test_a_misplaced_url_is_not_quoted(words: str) -> None:
     done = fencelock(*words.replace("URL", "redis://:hunter2@127.0.0.1:1").split())
