@@ -277,7 +277,7 @@ fn a_proxy_that_hangs_up_at_hello_gets_only_scripts() {
         "{:?}",
         driver.events
     );
-    assert_eq!(driver.commands.join(" "), format!("HELLO {}EVALSHA", "PING HELLO ".repeat(6)));
+    assert_eq!(driver.commands.join(" "), "HELLO PING HELLO PING HELLO PING HELLO EVALSHA");
 }
 
 #[test]

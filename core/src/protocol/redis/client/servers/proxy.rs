@@ -13,7 +13,7 @@ use crate::base::url::RedisUrl;
 
 /// How many probes in a row must end in a hang-up. An unreliable network can break any one of them,
 /// and the verdict lasts as long as the client.
-const PROBES: u8 = 6;
+const PROBES: u8 = 3;
 
 /// What is known about whether a server closes the connection on `HELLO` or `INFO`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
