@@ -74,6 +74,7 @@
 #pragma weak fencelock_leader_watch_last
 #pragma weak fencelock_leader_watch_new
 #pragma weak fencelock_lease_abandon
+#pragma weak fencelock_lease_forget
 #pragma weak fencelock_lease_check
 #pragma weak fencelock_lease_fence
 #pragma weak fencelock_lease_fenced_file
