@@ -47,6 +47,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("cluster", 11269, "a login that expired during a query of the slot map failed the waiters"),
     ("sentinel", 1_391_999, "a try in the default pause met an outage before the pause's end"),
     ("cluster", 1_390_724, "a wait in the default pause outlasted its timeout on a silent node"),
+    ("redis", 1_371_777, "a flaky link made a new client take Redis for a proxy"),
     ("cluster", 1_392_045, "a client without the pause met an evicted lock"),
     ("cluster", 1_396_394, "the record of an evicted lock was deleted"),
     ("cluster", 11969, "a connection for replicas kept its expired login after a reconnect"),

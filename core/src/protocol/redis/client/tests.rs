@@ -22,6 +22,8 @@ struct TestDriver {
     /// How many more times the server hangs up at `HELLO`.
     hang_ups: u32,
     hangs_up_at_client: bool,
+    /// Whether the connection breaks at the next script.
+    breaks_at_script: bool,
     /// How many connections the server accepts.
     max_clients: usize,
     /// The connection on which the server answers nothing.
@@ -51,6 +53,7 @@ impl TestDriver {
             open: vec![],
             hang_ups: 0,
             hangs_up_at_client: false,
+            breaks_at_script: false,
             max_clients: usize::MAX,
             stalled: None,
             unread: vec![],
@@ -124,7 +127,7 @@ impl TestDriver {
             let has_source = |part: &str| command.list().unwrap()[1].text().unwrap().contains(part);
             let subscribers = format!(":{}\r\n", self.subscribers);
             let reply = match name {
-                "HELLO" | "CLIENT" if self.hangs_up_at(name) => {
+                "HELLO" | "CLIENT" | "EVALSHA" if self.hangs_up_at(name) => {
                     self.open.retain(|open| *open != connection);
                     let failure = Failure::Broken("it hung up".to_owned());
                     return self.client.handle(Input::Broken(connection, failure), self.now);
@@ -151,6 +154,9 @@ impl TestDriver {
     fn hangs_up_at(&mut self, command: &str) -> bool {
         if command == "CLIENT" {
             return self.hangs_up_at_client;
+        }
+        if command == "EVALSHA" {
+            return std::mem::take(&mut self.breaks_at_script);
         }
         self.hang_ups.checked_sub(1).map(|left| self.hang_ups = left).is_some()
     }
@@ -283,6 +289,16 @@ fn a_proxy_that_hangs_up_at_hello_gets_only_scripts() {
 #[test]
 fn a_server_that_hangs_up_once_is_not_taken_for_such_a_proxy() {
     let mut driver = TestDriver { hang_ups: 1, ..TestDriver::new("redis://h:1") };
+    driver.connect();
+    assert!(driver.is_connected() && driver.has_sent("SUBSCRIBE"), "{:?}", driver.commands);
+}
+
+#[test]
+fn a_link_that_also_breaks_without_hello_is_not_taken_for_such_a_proxy() {
+    let mut driver =
+        TestDriver { hang_ups: 4, breaks_at_script: true, ..TestDriver::new("redis://h:1") };
+    driver.connect();
+    driver.advance(1);
     driver.connect();
     assert!(driver.is_connected() && driver.has_sent("SUBSCRIBE"), "{:?}", driver.commands);
 }

@@ -12,7 +12,7 @@ use crate::base::log::log;
 use crate::base::url::RedisUrl;
 
 /// How many probes in a row must end in a hang-up. An unreliable network can break any one of them,
-/// and the verdict lasts as long as the client.
+/// and once a connection has opened, the verdict lasts as long as the client.
 const PROBES: u8 = 3;
 
 /// What is known about whether a server closes the connection on `HELLO` or `INFO`.
@@ -103,6 +103,12 @@ impl Servers {
             HelloHangUp::Probing(count) if count + 1 < PROBES => HelloHangUp::Suspected(count + 1),
             HelloHangUp::Probing(_) => HelloHangUp::Confirmed,
             HelloHangUp::Suspected(_) => HelloHangUp::Unknown,
+            // The login without `HELLO` has broken, too, so the link was the cause.
+            HelloHangUp::Confirmed if !server.was_open => {
+                (server.commands.mode, server.resp2) = (server.mode, self.config.url.resp2);
+                server.is_known = false;
+                HelloHangUp::Unknown
+            }
             other => other,
         };
         if server.hello_hang_up == HelloHangUp::Confirmed && before != HelloHangUp::Confirmed {
