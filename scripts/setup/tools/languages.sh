@@ -46,7 +46,7 @@ tool ruby-4.0 install_ruby ruby=4.0.6
 install_gems_for() {
     local home
     home="$(scripts/setup/tool.sh libpq-dev "$1")"
-    unpack_gems ruby-{globalid,i18n,rack,redis-namespace,tzinfo}
+    unpack_gems ruby-{globalid,i18n,rack,redis-namespace,tzinfo,zeitwerk}
     GEM_HOME="$into/gems" build_gem "$home" pg
 }
 tool newest-gems install_gems_for ruby-4.0
