@@ -26,14 +26,23 @@ _server_cache: WeakKeyDictionary[object, tuple[object, Server]] = WeakKeyDiction
 _clients: WeakValueDictionary[tuple[type, Server], Any] = WeakValueDictionary()
 """The shared clients, by class and server (including login). They reconnect after a fork."""
 
+_provider_clients: WeakKeyDictionary[Server, WeakValueDictionary[type, Any]] = WeakKeyDictionary()
+"""The shared clients that use a provider, by server and class."""
+
 _permanent_clients: set[object] = set()
 """Keeps the shared clients that last as long as the process."""
 
 _recent_clients: deque[object] = deque(maxlen=4)
-"""Keeps the last clients of drop-ins, for programs that make a Redis client for each request."""
+"""Keeps the last new clients, for programs that make a Redis client for each request."""
 
-_provider_clients: WeakKeyDictionary[Server, dict[type, Any]] = WeakKeyDictionary()
-"""The shared clients that use a provider. They end with its pool, as each pool may have its own."""
+_recurring_clients: deque[object] = deque(maxlen=64)
+"""Keeps the last clients that were needed again after their end, as for many pools."""
+
+_opened_servers: deque[int] = deque(maxlen=256)
+"""The hashes of the last servers without a provider for which a client was made, with its class."""
+
+_opened_with_provider: WeakKeyDictionary[Server, set[type]] = WeakKeyDictionary()
+"""Like `_opened_servers`, as long as the pool lives. A new provider may get an old one's hash."""
 
 
 def resolve(given: object, tls: TlsParts, *, has_prefix: bool = False) -> Server:
@@ -69,21 +78,38 @@ def shared_client(
 ) -> ClientT:
     """Returns the process-wide lazy client for a server. The first call creates it.
 
-    Unless it `is_permanent`, the client closes once it is unused, and not among the last few.
+    Unless it `is_permanent`, the client closes once it is unused, and not among the last few. A
+    client with a provider is never permanent, as each pool may have a provider of its own.
     """
     clients: Any = _clients
     key: object = client_class, server
     if server.provider is not None:
-        clients, key = _provider_clients.setdefault(server, {}), client_class
+        clients, key = _provider_clients.setdefault(server, WeakValueDictionary()), client_class
+        is_permanent = False
     client: ClientT | None = clients.get(key)
     if client is None:
         created = client_class._open(
             server.url, tls=server.tls, lazy=True, provider=server.provider
         )
         client = clients.setdefault(key, created)
-    if server.provider is None:
-        if is_permanent:
-            _permanent_clients.add(client)
-        elif client not in tuple(_recent_clients):
-            _recent_clients.append(client)
+        if not is_permanent:
+            is_recurring = _note_opening(client_class, server)
+            # A provider's client also ends with its pool, which owns the `Server`.
+            keeper = client if server.provider is None else WeakKeyDictionary({server: client})
+            (_recurring_clients if is_recurring else _recent_clients).append(keeper)
+    if is_permanent:
+        _permanent_clients.add(client)
     return client
+
+
+def _note_opening(client_class: type, server: Server) -> bool:
+    """Notes a new shared client, and returns whether its server has had one before."""
+    if server.provider is not None:
+        classes = _opened_with_provider.setdefault(server, set())
+        was_opened = client_class in classes
+        classes.add(client_class)
+    else:
+        digest = hash((client_class, server))
+        was_opened = digest in tuple(_opened_servers)
+        _opened_servers.append(digest)
+    return was_opened

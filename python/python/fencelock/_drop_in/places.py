@@ -14,11 +14,11 @@ import functools
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Generic, TypeVar
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, ref
 
 from fencelock._api import _servers
 from fencelock._api._base import ClientBase
-from fencelock._redis._clients import client_behind, summarize_settings, unwrapped_library
+from fencelock._redis._clients import Server, client_behind, summarize_settings, unwrapped_library
 from fencelock._redis._probes import Check, Keys, compare_databases, compare_keys
 
 ClientT = TypeVar("ClientT", bound=ClientBase)
@@ -28,7 +28,6 @@ class Place(Generic[ClientT]):
     """Where the drop-ins lock for one pool, cluster or single connection.
 
     Attributes:
-        client: The shared client that takes the locks.
         is_in_doubt: Whether the program has sent `SELECT`, or a check has failed.
         turns: The event loop and its lock, under which tasks check one after the other.
         watched_callbacks: The response callbacks of the Redis client that was last seen.
@@ -38,20 +37,33 @@ class Place(Generic[ClientT]):
         self._client_class = client_class
         self._their_class = their_class
         self._summary = summarize_settings(source)
-        # A client with a provider lives only as long as its `Server`.
         self._server = _servers.server_of(source)
-        self.client = _servers.shared_client(client_class, self._server, is_permanent=False)
+        self._client = ref(self._share(self._server))
         self._checked: object = None
         self.is_in_doubt = False
         self.turns: tuple[object, Any] = (None, None)
         self.watched_callbacks: object = None
+
+    def _share(self, server: Server) -> ClientT:
+        return _servers.shared_client(self._client_class, server, is_permanent=False)
+
+    @property
+    def client(self) -> ClientT:
+        """The shared client that takes the locks.
+
+        The place doesn't keep it open, as a closed pool stays until a full garbage collection.
+        """
+        if (client := self._client()) is None:
+            client = self._share(self._server)
+            self._client = ref(client)
+        return client
 
     def follow_settings(self, source: object) -> None:
         """Follows a change of the address, the database or the login in the client's settings."""
         summary = summarize_settings(source)
         if summary != self._summary:
             server = _servers.server_of(source)
-            self.client = _servers.shared_client(self._client_class, server, is_permanent=False)
+            self._client = ref(self._share(server))
             self._server = server
             self._summary = summary
 
