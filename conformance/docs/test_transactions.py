@@ -180,9 +180,16 @@ def test_program(
 
 
 @pytest.mark.parametrize("name", FRAMEWORKS)
+@pytest.mark.parametrize("has_status", [True, False], ids=["psycopg", "like asyncpg"])
 def test_a_job_is_not_done_if_postgres_turns_the_commit_into_a_rollback(
-    name: str, redis_of_module: str, database_url: str
+    name: str,
+    has_status: bool,
+    redis_of_module: str,
+    database_url: str,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    if not has_status:
+        monkeypatch.setattr("fencelock._transactions._sqlalchemy.has_failed", lambda _: None)
     framework, tick = FRAMEWORKS[name](database_url), uuid.uuid4().hex
 
     async def fail_after_job() -> None:

@@ -7,6 +7,7 @@ import copy
 import functools
 import gc
 import threading
+import weakref
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -125,6 +126,64 @@ def test_simultaneous_first_locks_all_see_a_selected_database(own_server: Server
             locks = [fencelock.redis.asyncio.Lock(theirs, name, TIMEOUT) for name in "abcdef"]
             ends = await asyncio.gather(*(lock.acquire() for lock in locks), return_exceptions=True)
             assert {type(end) for end in ends} == {fencelock.InvalidArgumentError}
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("differing", ["provider", "user"])
+def test_a_redis_client_for_each_request_leaves_few_connections(
+    differing: str, theirs: Any, own_server: Server
+) -> None:
+    class Tokens(redis.CredentialProvider):
+        def get_credentials(self) -> tuple[str, str]:
+            return "default", "token"
+
+    # A closed pool is part of a cycle, and so stays until a full collection.
+    closed = []
+    for number in range(30):
+        theirs.execute_command(f"ACL SETUSER user{number} on >secret &* ~* +@all")
+        login: dict[str, Any] = {"username": f"user{number}", "password": "secret"}
+        if differing == "provider":
+            login = {"credential_provider": Tokens()}
+        with redis.Redis(HOST, own_server.port, **login) as client, UNTYPED(client, "a", TIMEOUT):
+            closed.append(client)
+    eventually(lambda: len(theirs.client_list()) <= 15)
+
+
+def test_a_client_that_moves_among_many_databases_stops_connecting(own_server: Server) -> None:
+    def lock_in_each() -> list[weakref.ref[object]]:
+        used = []
+        for database in range(8):
+            with redis.Redis(HOST, own_server.port, database) as client:
+                with UNTYPED(client, "a", TIMEOUT) as lock:
+                    used.append(weakref.ref(lock._client))
+        return used
+
+    lock_in_each()
+    gc.collect()
+    second, _ = lock_in_each(), gc.collect()
+    assert [one() for one in second] == [one() for one in lock_in_each()]
+    assert all(one() for one in second)
+
+
+@every_library
+@pytest.mark.parametrize("call", ["acquire", "try_acquire"])
+def test_a_lazy_connect_refuses_a_selected_database_at_an_acquire(
+    library: str, call: str, own_server: Server
+) -> None:
+    connect: Any = fencelock.aio.connect if "asyncio" in library else fencelock.connect
+
+    async def main() -> None:
+        async with opened(library, own_server.port) as (theirs, _):
+            client = connect(theirs, lazy=True)
+            await done(theirs.select(3))
+            for lock in (client.lock("a"), client.lock_all(["a", "b"])):
+                with refused():
+                    await done(getattr(lock, call)())
+            assert not databases_with(own_server, "a")
+            await done(theirs.select(0))
+            await done((await done(getattr(client.lock("a"), call)())).release())
+            await done(client.close())
 
     asyncio.run(main())
 

@@ -6,6 +6,7 @@ import logging
 import pickle
 import traceback
 from collections.abc import Callable
+from typing import Any
 
 import pytest
 import redis
@@ -87,6 +88,51 @@ def test_a_connection_string_is_refused_without_its_password(text: str) -> None:
         with pytest.raises(fencelock.InvalidArgumentError) as caught:
             create()
         assert CANARY not in "".join(traceback.format_exception(caught.value))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"redis://:{CANARY}@127.0.0.1:1/0",
+        f"postgres:/ann:a@b/{CANARY}@127.0.0.1:1",
+        f"127.0.0.1:1,password={CANARY},ssl=True",
+        f"Server=127.0.0.1;Pwd={CANARY}",
+        f"host=127.0.0.1 password='a {CANARY}'",
+    ],
+)
+def test_a_misplaced_connection_string_is_shown_without_its_password(
+    text: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level(logging.DEBUG)
+    with fencelock.connect("memory:") as client:
+        lock = client.lock(text, label=text, ttl=600)
+        lease = lock.acquire()
+        shown: list[object] = [lock, lease, client.lock_all([lock]), client.inspect(text)]
+        shown.append(fencelock.DistributedLock(text, client=client))
+        for fail in (
+            lambda: lock.acquire(0),
+            lambda: bool(lock),
+            lambda: bool(client.election(text)),
+            lambda: client.lock("a", ttl=text),
+            lambda: client.lock("a", renew=text * 9),
+            lambda: client.lock_all(text),
+            lambda: fencelock.connect("memory:", connect_timeout=text),
+            lambda: fencelock.connect("rediss://127.0.0.1:1", lazy=True, tls_ca=text),
+            lambda: client.force_release(text) and lease.renew(),
+        ):
+            with pytest.raises((fencelock.FencelockError, TypeError)) as caught:
+                fail()
+            shown += [caught.value, *traceback.format_exception(caught.value)]
+        eventually(lambda: caplog.records, "the log")
+    shown += [vars(record) for record in caplog.records]
+    assert not [one for one in shown if CANARY in f"{one!r} {one}"]
+    assert "127.0.0.1" in repr(lock)
+
+
+@pytest.mark.parametrize("name", ["user:ann@example.com", "https://example.com:8443/ann"])
+def test_a_name_without_a_password_is_shown(name: str) -> None:
+    with fencelock.connect("memory:") as client:
+        assert name in repr(client.lock(name))
 
 
 def test_wrong_password_is_denied(request: pytest.FixtureRequest) -> None:

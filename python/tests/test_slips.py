@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import importlib
 import re
 from pathlib import Path
 from typing import Any
@@ -158,6 +159,14 @@ def test_a_timeout_of_minus_one_is_no_limit(locks: Any) -> None:
     assert spy.call_args.args[1] is None
     assert not fencelock.DistributedLock("a", client=locks).acquire(False, -1)
     lock.release()
+
+
+@pytest.mark.ci
+def test_a_client_of_kazoo_gets_a_url_as_advice() -> None:
+    kazoo: Any = importlib.import_module("kazoo.client").KazooClient("127.0.0.1:1")
+    for connect in (fencelock.connect, functools.partial(fencelock.DistributedLock, "a")):
+        with pytest.raises(fencelock.InvalidArgumentError, match="zookeeper://h1:2181"):
+            connect(kazoo)
 
 
 def test_lists_as_in_redlock_get_advice(locks: Any) -> None:

@@ -126,6 +126,19 @@ def test_flasks_response_holds_the_lock(
     wait_until_free(client)
 
 
+@pytest.mark.parametrize("rest", [None, (201,), ({"Content-Type": "text/csv"},)])
+def test_a_plain_lock_holds_for_flasks_bare_generator(client: fencelock.Client, rest: Any) -> None:
+    @client.lock("a", ttl=600)
+    def view() -> Any:
+        return states(client) if rest is None else (states(client), *rest)
+
+    served = serve_by_flask(view)
+    assert (served.text, served.status_code) == ("heldheld", 201 if rest == (201,) else 200)
+    wait_until_free(client)
+    serve_by_flask(view, "HEAD").close()
+    wait_until_free(client)
+
+
 @pytest.mark.parametrize("method", ["GET", "HEAD"])
 def test_closing_flasks_response_releases_the_lock(client: fencelock.Client, method: str) -> None:
     rows = states(client)

@@ -129,6 +129,30 @@ def test_a_jobs_loss_rolls_back_the_callers_transaction(
     assert committed() == 1
 
 
+def test_concurrent_coroutines_share_their_transactions_lease(
+    client: fencelock.Client, url: str, committed: Callable[[], int]
+) -> None:
+    locks, fences = fencelock.aio.connect(url, lazy=True), []
+
+    async def step() -> None:
+        async with locks.lock("a").acquire(HANG_LIMIT) as lease:
+            fences.append(lease.fence)
+            await sync_to_async(pay)()
+            assert len(fences) == len(ended) + 1
+            ended.append(None)
+
+    async def run_all() -> None:
+        await asyncio.gather(step(), step(), step())
+
+    ended: list[None] = []
+    with transaction.atomic():
+        async_to_sync(run_all)()
+        assert is_taken(client)
+    eventually(lambda: not is_taken(client))
+    asyncio.run(locks.close())
+    assert (committed(), len(set(fences))) == (3, 1)
+
+
 def test_a_lock_is_not_reentrant_in_a_transaction(client: fencelock.Client) -> None:
     with transaction.atomic(), pytest.raises(fencelock.WouldDeadlockError):
         client.locked("a")(lambda: pay() + client.locked("a")(pay)())()

@@ -15,12 +15,13 @@ from typing import Annotated, Any
 
 import pytest
 from fastapi import Depends, FastAPI
+from fastapi.concurrency import run_in_threadpool
 from sqlalchemy import Engine, create_engine, event, exc, select, text
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sessionmaker
 
 import fencelock
 import fencelock.aio
-from conftest import Program, eventually
+from conftest import HANG_LIMIT, Program, eventually
 from fencelock._transactions import _holds
 from fencelock._transactions._statements import is_write
 from fencelock.fastapi import locked
@@ -203,7 +204,7 @@ def test_an_abandoned_session_frees_its_locks_and_closes_its_client(
         own.lock("b").acquire()
 
 
-@pytest.mark.parametrize("holder", ["handler", "locked", "own dependency"])
+@pytest.mark.parametrize("holder", ["handler", "locked", "own dependency", "own def", "twice"])
 def test_a_dependency_of_fastapi_commits_under_the_lock(
     client: fencelock.Client, url: str, engine: Engine, holder: str
 ) -> None:
@@ -221,6 +222,14 @@ def test_a_dependency_of_fastapi_commits_under_the_lock(
     async def pay_async(session: Annotated[Session, Depends(open_session)]) -> None:
         session.get_one(Account, 1).balance += 1
 
+    def hold_in_thread(_session: Annotated[Session, Depends(open_session)]) -> Iterator[None]:
+        with client.lock("a"):
+            yield
+
+    def audit(session: Annotated[Session, Depends(open_session)]) -> None:
+        with client.lock("a"):
+            session.add(Account())
+
     async def request() -> None:
         async def ignore(*_message: object) -> Any:
             pass
@@ -237,6 +246,10 @@ def test_a_dependency_of_fastapi_commits_under_the_lock(
                 app.post("/")(pay)
             elif holder == "locked":
                 app.post("/", dependencies=[locked("a", scope="function", client=locks)])(pay_async)
+            elif holder == "own def":
+                app.post("/", dependencies=[Depends(hold_in_thread)])(pay_in_thread)
+            elif holder == "twice":
+                app.post("/", dependencies=[Depends(audit)])(pay)
             else:
                 app.post("/", dependencies=[Depends(hold)])(pay_in_thread)
             scope = {"type": "http", "method": "POST", "path": "/", "query_string": b""}
@@ -272,17 +285,18 @@ async def deposit_in_task(session: Session) -> None:
     deposit(session)
 
 
-@pytest.mark.parametrize("child", ["task", "thread"])
+@pytest.mark.parametrize("child", ["task", "thread", "executor"])
 @pytest.mark.parametrize("kind", ["lock", "set", "once"])
 def test_a_session_counts_that_a_child_uses_under_the_lock(
     client: fencelock.Client, url: str, engine: Engine, child: str, kind: str
 ) -> None:
     async def work() -> None:
-        await (
-            asyncio.gather(deposit_in_task(session))
-            if child == "task"
-            else asyncio.to_thread(deposit, session)
-        )
+        if child == "task":
+            await asyncio.gather(deposit_in_task(session))
+        elif child == "thread":
+            await asyncio.to_thread(deposit, session)
+        else:
+            await asyncio.get_running_loop().run_in_executor(None, deposit, session)
 
     async def main() -> None:
         async with fencelock.aio.connect(url) as locks:
@@ -297,8 +311,111 @@ def test_a_session_counts_that_a_child_uses_under_the_lock(
             session.rollback()
             assert not client.list()
 
-    with Session(engine) as session:
-        asyncio.run(main())
+    async def create_and_run() -> None:
+        nonlocal session
+        with Session(engine) as session:
+            await main()
+
+    session: Session
+    asyncio.run(create_and_run())
+
+
+@pytest.mark.parametrize("kind", ["session", "connection"])
+def test_a_pools_transaction_keeps_only_the_lock_of_its_creator(
+    client: fencelock.Client, engine: Engine, kind: str
+) -> None:
+    own: Any = Session(engine) if kind == "session" else engine.connect()
+    with own, ThreadPoolExecutor(1) as pool, ThreadPoolExecutor(1) as other_request:
+        with client.lock("a"):
+            unrelated = other_request.submit(client.lock("b").acquire).result()
+            pool.submit(own.execute, UPDATE).result()
+            other_request.submit(unrelated.release).result()
+        assert [one.name for one in client.list()] == ["a"]
+        pool.submit(own.commit).result()
+        assert not client.list()
+
+
+def test_another_request_of_fastapi_keeps_no_lock(client: fencelock.Client, engine: Engine) -> None:
+    async def write() -> None:
+        with Session(engine) as session:
+            await run_in_threadpool(deposit, session)
+            has_written.set()
+            await asyncio.Event().wait()
+
+    async def main() -> bool:
+        lease = await run_in_threadpool(client.lock("a").acquire)
+        other = asyncio.create_task(write(), context=contextvars.Context())
+        await has_written.wait()
+        await run_in_threadpool(lease.release)
+        return is_taken(client) or other.done()
+
+    has_written = asyncio.Event()
+    assert not asyncio.run(main())
+
+
+@pytest.mark.parametrize("order", ["in turn", "together", "then the parent"])
+@pytest.mark.parametrize("kind", ["lock", "once"])
+def test_the_tasks_of_a_transaction_share_its_lease(
+    client: fencelock.Client, url: str, engine: Engine, order: str, kind: str
+) -> None:
+    async def main() -> None:
+        async def work(lease: fencelock.aio.Lease) -> None:
+            fences.append(lease.fence)
+            await locks.inspect("a")
+            deposit(session)
+
+        async def step() -> None:
+            if kind == "once":
+                await locks.once("a", "1", work, timeout=HANG_LIMIT)
+            else:
+                async with locks.lock("a").acquire(HANG_LIMIT) as lease:
+                    await work(lease)
+
+        async with fencelock.aio.connect(url) as locks:
+            with Session(engine) as session, session.begin():
+                if order == "together":
+                    await asyncio.gather(step(), step(), step())
+                else:
+                    await asyncio.gather(step())
+                    await asyncio.gather(step())
+                    await (step() if order == "then the parent" else asyncio.gather(step()))
+                assert client.list()
+            await (await locks.lock("a").acquire(HANG_LIMIT)).release()
+
+    fences: list[int] = []
+    asyncio.run(main())
+    runs = 1 if kind == "once" else 3
+    assert (fences, balance(engine)) == (fences[:1] * runs, runs)
+
+
+def test_tasks_with_sessions_of_one_creator_wait_for_each_others_commit(
+    url: str, engine: Engine
+) -> None:
+    async def main() -> None:
+        async def pay(session: Session) -> None:
+            with session, session.begin():
+                async with locks.lock("a"):
+                    deposit(session)
+                await locks.inspect("a")
+
+        async with fencelock.aio.connect(url) as locks:
+            await asyncio.gather(*(pay(Session(engine)) for _ in range(3)))
+
+    asyncio.run(main())
+    assert balance(engine) == 3
+
+
+def test_a_second_session_does_not_write_what_it_has_read_before_the_first_ones_commit(
+    client: fencelock.Client, engine: Engine
+) -> None:
+    with Session(engine) as first, Session(engine) as second:
+        with client.lock("a"):
+            deposit(first)
+        with pytest.raises(fencelock.WouldDeadlockError), client.lock("a"):
+            account = second.get_one(Account, 1)
+            first.commit()
+            account.balance += 1
+            second.commit()
 
 
 @pytest.mark.parametrize("kind", ["lock", "once"])
@@ -334,7 +451,7 @@ def test_a_task_that_outlives_the_lock_has_its_transaction_to_itself(
 def test_a_child_that_began_before_the_acquire_keeps_no_lock(
     client: fencelock.Client, engine: Engine
 ) -> None:
-    with Session(engine) as session, ThreadPoolExecutor(1) as pool:
+    with ThreadPoolExecutor(1) as pool, pool.submit(Session, engine).result() as session:
         with client.lock("outer"):
             earlier = contextvars.copy_context()
             with client.lock("a"):
@@ -360,7 +477,7 @@ def test_held_locks_cost_a_statement_no_steps_and_leave_nothing_in_the_context(
     held: list[fencelock.Lease] = []
     costs = [count_steps(row) for row in range(30)]
     assert min(costs[-5:]) <= min(costs[5:10])
-    holder, _ = _holds._holders.get()[-1]
+    holder, _ = _holds.holders.get()[-1]
     for lease in held:
         lease.release()
     assert holder() is None
@@ -447,6 +564,30 @@ def test_a_write_before_the_first_lock_counts(
     program: Callable[[str], Program], imports: str
 ) -> None:
     assert program(imports + WRITE + LOCK).end() == (0, "1 SourceFileLoader\n0\n")
+
+
+@pytest.mark.parametrize(
+    "first", ["fencelock, sqlalchemy", "fencelock, fastapi", "fastapi, sqlalchemy"]
+)
+def test_a_step_in_anyios_pool_counts_for_its_task(
+    program: Callable[[str], Program], first: str
+) -> None:
+    code = f"""
+import {first}, asyncio, fastapi, fencelock, sqlalchemy
+from fastapi.concurrency import run_in_threadpool
+async def main():
+    lease = await run_in_threadpool(client.lock("a").acquire)
+    with await run_in_threadpool(engine.connect) as connection:
+        await run_in_threadpool(connection.exec_driver_sql, "CREATE TABLE log (id)")
+        await run_in_threadpool(lease.release)
+        print(len(client.list()))
+client = fencelock.connect()
+engine = sqlalchemy.create_engine(
+    "sqlite://", poolclass=sqlalchemy.NullPool, connect_args={{"check_same_thread": False}}
+)
+asyncio.run(main())
+"""
+    assert program(code).end() == (0, "1\n")
 
 
 def test_a_program_without_a_framework_imports_none(program: Callable[[str], Program]) -> None:

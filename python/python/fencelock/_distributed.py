@@ -32,6 +32,7 @@ from fencelock._scopes._tracking import (
     deadlock_error,
     enclosing_leases,
 )
+from fencelock._secrets import hiding_passwords
 from fencelock.client import Client
 from fencelock.errors import (
     InvalidArgumentError,
@@ -544,6 +545,7 @@ class DistributedLock:
         self.__dict__.update({"_until_commit": True} | state)
         self._init_process_state()
 
+    @hiding_passwords
     def __repr__(self) -> str:
         """Shows the name and this thread's lease."""
         return f"<{type(self).__name__} {self.lock_name!r} lease={self._lease_cell.lease!r}>"

@@ -11,6 +11,7 @@ from fencelock._api._sets import LeasesBase
 from fencelock._arguments._options import check_fence, check_str
 from fencelock._redis._clients import RedisClient
 from fencelock._redis._sending import Sender
+from fencelock._secrets import hiding_passwords
 from fencelock.errors import BackendError, InvalidArgumentError
 
 Word: TypeAlias = str | bytes | bytearray | memoryview | int | float
@@ -105,6 +106,7 @@ class FencedBase:
             raise
         return replies
 
+    @hiding_passwords
     def __repr__(self) -> str:
         """Shows the lock's name and the fence, or the size of the set."""
         module = "fencelock.aio" if self._is_async else "fencelock"

@@ -33,9 +33,10 @@ from fencelock._process import _greenlets
 from fencelock._process._clients import live_clients
 from fencelock._process._credentials import CredentialsFunction
 from fencelock._redis._clients import RedisClient
-from fencelock._redis._connecting import check_keys, check_open_client
+from fencelock._redis._connecting import check_keys, check_lazily
 from fencelock._redis._probes import run_check
 from fencelock._scopes._tracking import enclosing_leases, is_in_event_loop, is_in_signal_handler
+from fencelock._secrets import hiding_in_repr
 from fencelock._transactions import _kept
 from fencelock.errors import FencelockError
 from fencelock.lease import Lease
@@ -43,6 +44,7 @@ from fencelock.lock import Lock
 from fencelock.recipes import Election, Job, Leases, Locks, once_lock, run_once, to_locks
 
 
+@hiding_in_repr
 @dataclass(frozen=True, slots=True)
 class Holder:
     """A client that holds a lock.
@@ -66,6 +68,7 @@ class Holder:
     slot: int = 0
 
 
+@hiding_in_repr
 @dataclass(frozen=True, slots=True, init=False)
 class Inspection:
     """The holders and waiters of a lock.
@@ -161,7 +164,8 @@ def connect(
             fails, or takes more than 500 ms, its last result is used. On Kubernetes, the password
             is the bearer token.
         lazy: Whether to connect at the first use of a lock. Use it for a client that is created at
-            import time, without a server. URL and options are checked at once. Default False.
+            import time, without a server. URL and options are checked at once, and the database
+            of a Redis client again at the first acquire. Default False.
 
     Returns:
         A client for any number of locks and threads. Close it at the end, or use `with`.
@@ -206,7 +210,7 @@ def connect(
         danger_accept_unsafe_server=danger_accept_unsafe_server,
     )
     if lazy:
-        check_open_client(url)
+        check_lazily(url, client)
         return client
     try:
         run_check(check_keys(url, client))

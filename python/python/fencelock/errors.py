@@ -11,6 +11,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from fencelock import _native
+from fencelock._secrets import hide_passwords
 
 if TYPE_CHECKING:
     from fencelock.client import Holder
@@ -86,6 +87,14 @@ class FencelockError(Exception):
         self.retryable = retryable
         self.ambiguous = ambiguous
         self.reason = reason
+
+    def __str__(self) -> str:
+        """Returns the message. A password in a name or an option is shown as `***`."""
+        return hide_passwords(super().__str__())
+
+    def __repr__(self) -> str:
+        """Shows the class and the message, without password."""
+        return hide_passwords(super().__repr__())
 
 
 class AcquireTimeoutError(FencelockError, TimeoutError):

@@ -33,6 +33,7 @@ from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes._commits import CommitGuard
 from fencelock._scopes._entries import Entries, FrameInfo
 from fencelock._scopes._tracking import begin_set_scope, check_not_nested, current_caller
+from fencelock._secrets import hiding_passwords
 from fencelock._transactions import _kept
 from fencelock.errors import ClosedError, InvalidArgumentError, LockLostError
 from fencelock.lease import Lease, exit_scope
@@ -111,6 +112,7 @@ class LocksBase(Generic[LockT]):
         """
         raise _hints.truth_error(repr(self))
 
+    @hiding_passwords
     def __repr__(self) -> str:
         """Shows the names."""
         return f"<{type(self).__name__} {', '.join(repr(lock.name) for lock in self._locks)}>"

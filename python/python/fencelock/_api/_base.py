@@ -34,6 +34,7 @@ from fencelock._redis._clients import Provider
 from fencelock._scopes import _tracking
 from fencelock._scopes._entries import Entries
 from fencelock._scopes._tracking import CallerId, this_thread
+from fencelock._secrets import hiding_passwords
 from fencelock._transactions import _holds
 from fencelock.errors import LossReason
 
@@ -53,7 +54,15 @@ class ClientBase(metaclass=_hints.HintedMeta):
     """The state and the non-waiting methods of both `Client` classes."""
 
     # Here and in locks and leases, `__dict__` lets a test patch the methods of one object.
-    __slots__ = ("__dict__", "__weakref__", "_credentials", "_grace_end", "_native", "_store")
+    __slots__ = (
+        "__dict__",
+        "__weakref__",
+        "_credentials",
+        "_grace_end",
+        "_native",
+        "_store",
+        "_unchecked",
+    )
 
     _display_name: ClassVar[str]
     """The public name of the class, for `repr` and errors."""
@@ -66,6 +75,8 @@ class ClientBase(metaclass=_hints.HintedMeta):
         self._native = native
         self._store = native.server, native.prefix
         self._grace_end: float | None = None
+        # The Redis client of a lazy `connect`, until an acquire has checked its database.
+        self._unchecked: object = None
         self._credentials: CredentialSource | None = None
         live_clients.add(self)
         _events.start()
@@ -348,6 +359,7 @@ class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
         """
         raise TypeError("a Lock can't be pickled or copied; describe it anew with client.lock()")
 
+    @hiding_passwords
     def __repr__(self) -> str:
         """Shows name, kind, TTL and server."""
         kind = " shared" if self.shared else f" slots={self.slots}" if self.slots else ""
@@ -485,6 +497,7 @@ class LeaseBase(metaclass=_hints.HintedMeta):
         """
         raise TypeError("a Lease can't be pickled or copied; it belongs to its process")
 
+    @hiding_passwords
     def __repr__(self) -> str:
         """Shows name, fence and state."""
         state = "held" if self.is_held() else (self.lost_reason() or "released")

@@ -83,8 +83,8 @@ def _may_run_later(function: Callable[..., object], result: object) -> bool:
     )
 
 
-def _is_flask_stream(body: object) -> bool:
-    """Whether Flask would stream `body`, which a view returns with a status or headers."""
+def is_flask_stream(body: object) -> bool:
+    """Whether Flask would stream `body`, if a view returns it alone or first in a tuple."""
     flask = sys.modules.get("flask")
     return isinstance(body, GeneratorType) and flask is not None and flask.has_request_context()
 
@@ -115,7 +115,7 @@ def refuse_deferred_work(
     Raises:
         TypeError: The result is refused.
     """
-    if strict and type(result) is tuple and result and _is_flask_stream(result[0]):
+    if strict and type(result) is tuple and result and is_flask_stream(result[0]):
         result = result[0]
     if not (_may_run_later if strict else _is_own_body)(function, result):
         return

@@ -6,6 +6,7 @@ import functools
 from collections.abc import Callable, Mapping
 from typing import Final, NoReturn, Self, TypeVar, cast
 
+from fencelock._secrets import hide_passwords
 from fencelock.errors import InvalidArgumentError
 
 ClassT = TypeVar("ClassT", bound=type)
@@ -76,17 +77,17 @@ def as_decorator(decorate: DecoratorT, misuse: str) -> DecoratorT:
 def truth_error(subject: str) -> TypeError:
     """Builds the error for a lock that is used as a condition."""
     return TypeError(
-        f"{subject}: the object has acquired nothing, and is neither true nor false; write `with "
-        "lock:` or `if lease := lock.try_acquire():`, for several locks `with client.lock_all([a, "
-        "b]):`, and for an optional one `lock is None`"
+        f"{hide_passwords(subject)}: the object has acquired nothing, and is neither true nor "
+        "false; write `with lock:` or `if lease := lock.try_acquire():`, for several locks `with "
+        "client.lock_all([a, b]):`, and for an optional one `lock is None`"
     )
 
 
 def election_truth_error(name: str) -> TypeError:
     """Builds the error for an election that is used as a condition."""
     return TypeError(
-        f"election {name!r}: the object has not campaigned, and is neither true nor false; write "
-        "`with election.campaign():`, and for an optional one `election is None`"
+        f"election {hide_passwords(name)!r}: the object has not campaigned, and is neither true "
+        "nor false; write `with election.campaign():`, and for an optional one `election is None`"
     )
 
 

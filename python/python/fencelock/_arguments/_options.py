@@ -13,6 +13,7 @@ from datetime import timedelta
 from typing import Any, Final, TypeAlias, TypeVar
 
 from fencelock import _native
+from fencelock._secrets import hide_passwords
 from fencelock.errors import InvalidArgumentError
 
 Duration: TypeAlias = int | float | timedelta
@@ -58,7 +59,8 @@ _repr.maxstring = _repr.maxother = _repr.maxlong = 200
 def short_repr(value: object) -> str:
     """Returns a shortened `repr` for an error message."""
     try:
-        return _repr.repr(value)
+        # Shortening could cut off the sign by which a password is recognised.
+        return _repr.repr(hide_passwords(value) if isinstance(value, str) else value)
     except ValueError:  # An int with more digits than Python converts to str.
         return "a very large number"
 
@@ -161,6 +163,11 @@ def check_url(value: object) -> str:
             f"the URL is of type {type(value).__name__}; give one URL or one Redis client. Unlike "
             "Redlock, fencelock uses one server with replicas, not a majority of servers. The "
             "hosts of Sentinels or a cluster go into one URL, as in redis://h1:26379,h2:26379"
+        )
+    if any(kind.__module__.startswith("kazoo.") for kind in type(value).__mro__):
+        raise InvalidArgumentError(
+            "the URL is a client of kazoo, whose session fencelock can't share; give its hosts "
+            "as a URL, as in zookeeper://h1:2181,h2:2181"
         )
     return check_str(value, "the URL")
 

@@ -25,6 +25,7 @@ from fencelock._redis._clients import (
     unwrapped_library,
 )
 from fencelock._redis._probes import Check, can_call
+from fencelock._secrets import hide_passwords
 from fencelock.errors import FencelockError, InvalidArgumentError, UnsupportedError
 
 ClientT = TypeVar("ClientT", bound=ClientBase)
@@ -252,7 +253,9 @@ class DropInBase(Generic[ClientT]):
         return InvalidArgumentError(f"lock {short_repr(self.name)}: {text}", lock=name)
 
     def _library_error(self, kind: str, text: str) -> Exception:
-        error: Exception = getattr(sys.modules[f"{self._library}.exceptions"], kind)(text)
+        error: Exception = getattr(sys.modules[f"{self._library}.exceptions"], kind)(
+            hide_passwords(text)
+        )
         if kind.startswith("Lock"):
             vars(error)["lock_name"] = self.name
         return error

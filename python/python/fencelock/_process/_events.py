@@ -19,6 +19,7 @@ from weakref import WeakValueDictionary
 
 from fencelock import _native
 from fencelock._process import _forks, _greenlets
+from fencelock._secrets import hide_in_record
 
 if TYPE_CHECKING:
     from fencelock._api._base import LeaseBase
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
 LeaseT = TypeVar("LeaseT", bound="LeaseBase")
 
 logger = logging.getLogger("fencelock")
+logger.addFilter(hide_in_record)
 
 started_generation = 0
 """The fork generation in which the event thread was started; 0 if it is not running."""

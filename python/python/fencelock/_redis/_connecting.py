@@ -65,6 +65,31 @@ def check_open_client(given: object) -> None:
         run_check(_check_database(given))
 
 
+def check_lazily(given: object, ours: ClientBase) -> None:
+    """Checks what a lazy `connect` was given as far as it can now, and again at the first acquire.
+
+    Raises:
+        FencelockError: The same errors as `check_keys`.
+    """
+    check_open_client(given)
+    if library_of(given):
+        ours._unchecked = given
+
+
+def check_before_first_acquire(ours: ClientBase) -> Check[None]:
+    """Checks the database of a lazy `connect`'s Redis client. After an error, it stays unchecked.
+
+    Raises:
+        FencelockError: The same errors as `check_keys`.
+    """
+    given = _as_client(ours._unchecked)
+    if library_of(given) and can_call(given, is_async=ours._is_async):
+        yield from _check_database(given)
+    else:
+        check_open_client(given)
+    ours._unchecked = None
+
+
 def check_pool_once(given: object) -> None:
     """Like `check_open_client`, for objects that a program may create for each request."""
     if library_of(given) and (pool := source_of(given)) not in _checked_pools:

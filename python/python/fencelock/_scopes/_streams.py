@@ -10,15 +10,18 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iter
 from contextlib import aclosing, contextmanager, suppress
 from contextvars import ContextVar, Token
 from types import AsyncGeneratorType, GeneratorType
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 from weakref import ref
 
+from fencelock._arguments._deferred import has_kind, is_flask_stream
 from fencelock._scopes._tracking import end_scope
 from fencelock._transactions import _kept
 from fencelock.errors import NotHeldError
 
 if TYPE_CHECKING:
     from fencelock._api._base import LeaseBase, LockBase
+
+T = TypeVar("T")
 
 _END: Final = object()
 
@@ -153,6 +156,23 @@ def hold_for_response(
     elif _is_instance(response, "starlette.responses", "StreamingResponse"):
         if _has_work_left(response.body_iterator) and lease.is_held():
             _hold_in_starlette(response, _take_over(lease, current))
+
+
+def hold_for_result(function: Callable[..., object], result: T, lease: LeaseBase) -> T:
+    """Like `hold_for_response`, and also for a bare generator in a request of Flask.
+
+    Returns what the decorator returns in place of `result`.
+    """
+    is_tuple = type(result) is tuple and bool(result)
+    parts: Any = result if is_tuple else (result,)
+    body = parts[0]
+    # A function's own body is refused afterwards.
+    if not is_flask_stream(body) or (not is_tuple and has_kind(function, "a generator function")):
+        hold_for_response(result, lease)
+    elif _has_work_left(body) and lease.is_held():
+        chunks = _take_over(lease, None).chunks(body)
+        return cast("T", (chunks, *parts[1:]) if is_tuple else chunks)
+    return result
 
 
 def _is_instance(value: object, module: str, name: str) -> bool:

@@ -103,7 +103,7 @@ def _check(connection: Any) -> None:
     try:
         if (transaction := vars(connection).get(_ATTRIBUTE)) is not None:
             transaction.check()
-            transaction.has_failed = has_failed(connection.connection)
+            transaction.has_failed = bool(has_failed(connection.connection))
         before_commit(connection)
     except BaseException:
         # `atomic` rolls back only after a `DatabaseError`.

@@ -16,19 +16,27 @@ from fencelock._process import _events
 
 if TYPE_CHECKING:
     # PyInstaller packs only the modules that an import statement names.
-    from fencelock._transactions import _django, _sqlalchemy, _sqlalchemy_orm  # noqa: F401
+    from fencelock._transactions import _anyio, _django, _sqlalchemy, _sqlalchemy_orm  # noqa: F401
 
 _HOOKS: Final = {
-    "django.db.backends.base.base": "fencelock._transactions._django",
-    "sqlalchemy": "fencelock._transactions._sqlalchemy",
-    "sqlalchemy.orm": "fencelock._transactions._sqlalchemy_orm",
+    "_django": {"django.db.backends.base.base"},
+    "_sqlalchemy": {"sqlalchemy"},
+    "_sqlalchemy_orm": {"sqlalchemy.orm"},
+    "_anyio": {"anyio.to_thread", "sqlalchemy"},
 }
-"""For each module of a framework, the module whose import installs its hooks."""
+"""Each module whose import installs hooks, with the frameworks' modules that it waits for."""
+
+_WATCHED: Final = frozenset[str]().union(*_HOOKS.values())
+
+_imported: set[str] = set()
 
 
 def _install_hooks(framework: str) -> None:
+    _imported.add(framework)
     try:
-        importlib.import_module(_HOOKS[framework])
+        for hooks, needed in _HOOKS.items():
+            if framework in needed and needed <= _imported:
+                importlib.import_module(f"fencelock._transactions.{hooks}")
     except Exception as error:
         # An error here would fail the program's own import of the framework.
         _events.logger.warning(
@@ -61,7 +69,7 @@ class _ImportWatcher:
     def find_spec(
         self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        if name not in _HOOKS:
+        if name not in _WATCHED:
             return None
         for finder in sys.meta_path[sys.meta_path.index(self) + 1 :]:
             if hasattr(finder, "find_spec") and (spec := finder.find_spec(name, path, target)):
@@ -74,6 +82,6 @@ class _ImportWatcher:
 def attach() -> None:
     """Installs the hooks of the imported frameworks now, and of the others at their import."""
     sys.meta_path.insert(0, _ImportWatcher())
-    for framework in _HOOKS:
+    for framework in sorted(_WATCHED):
         if sys.modules.get(framework) is not None:
             _install_hooks(framework)

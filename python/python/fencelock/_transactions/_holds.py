@@ -12,8 +12,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, TypeAlias
 from weakref import WeakKeyDictionary, WeakSet, ref
 
-from fencelock import _native
-from fencelock._scopes._tracking import current_caller
+from fencelock._transactions._callers import find_task, identify_caller
 
 if TYPE_CHECKING:
     from fencelock._transactions._kept import Transaction
@@ -43,19 +42,14 @@ class _Holder:
         self.loans: dict[Owners, dict[int, str]] = {}
 
 
-_holders: ContextVar[tuple[tuple[ref[_Holder], int], ...]] = ContextVar(
+holders: ContextVar[tuple[tuple[ref[_Holder], int], ...]] = ContextVar(
     "fencelock.holders", default=()
 )
 """The holders around the current context, each with the number of its last acquire in it."""
 
 
-def identify_caller() -> object:
-    """Identifies the thread and task. Greenlets need no id, as each begins with a new context."""
-    return _native.fork_generation(), *current_caller()[:2]
-
-
 def _find_holders() -> list[tuple[_Holder, int]]:
-    return [(holder, number) for weak, number in _holders.get() if (holder := weak()) is not None]
+    return [(holder, number) for weak, number in holders.get() if (holder := weak()) is not None]
 
 
 class Hold:
@@ -70,7 +64,7 @@ class Hold:
         holder.acquires += 1
         self._holder, self._number, self.owners = holder, holder.acquires, owners
         others = ((ref(one), number) for one, number in around if one is not holder)
-        _holders.set((*others, (ref(holder), self._number)))
+        holders.set((*others, (ref(holder), self._number)))
         if owners:
             holder.loans.setdefault(owners, {})[self._number] = name
 
@@ -96,10 +90,7 @@ def note_use(transaction: Transaction) -> None:
     for holder, number in _find_holders():
         if holder.used.get(transaction, 0) < number:
             holder.used[transaction] = number
-        weak = current_caller()[1]
-        task = None if weak is None or holder.caller == identify_caller() else weak()
-        # trio has no `done`, as it awaits each task.
-        if hasattr(task, "done"):
+        if holder.caller != identify_caller() and (task := find_task()) is not None:
             holder.tasks.setdefault(transaction, WeakSet()).add(task)
 
 

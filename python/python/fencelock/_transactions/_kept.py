@@ -7,7 +7,7 @@ A framework adds a function to `finders`, and calls `Transaction.check` before a
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
@@ -16,8 +16,8 @@ from weakref import ref
 from fencelock import _native
 from fencelock._api._sets import HeldSet
 from fencelock._process import _events, _greenlets
-from fencelock._scopes._tracking import end_scope
-from fencelock._transactions import _abandoned, _holds
+from fencelock._scopes._tracking import end_scope, trio_task
+from fencelock._transactions import _abandoned, _callers, _holds, _waiters
 from fencelock.errors import (
     AcquireTimeoutError,
     FencelockError,
@@ -86,11 +86,13 @@ class Transaction:
     """One outermost transaction of a framework. Dropping it frees its locks.
 
     Attributes:
+        creator: With SQLAlchemy, the caller that has created the session or connection.
         has_failed: Whether the database will turn the commit into a rollback, without an error.
     """
 
     def __init__(self) -> None:
         self.native = _native.Transaction()
+        self.creator: _callers.Caller | None = None
         self.closes: list[_PostponedClose] = []
         self.has_releases = False
         self.has_ended = False
@@ -164,9 +166,22 @@ def find_open() -> list[Transaction]:
     return [transaction for find in finders for transaction in find()]
 
 
+def _join_left(lock: LockBase[Any]) -> None:
+    """Makes the caller a user of the transactions in which an ended task has left it a lock."""
+    for transaction in _callers.find_left(_callers.find_lineage(), lock._key):
+        transaction.join()
+
+
+def find_lenders(*locks: LockBase[Any]) -> list[Transaction]:
+    """Like `find_open`, before an acquire of these locks."""
+    for lock in locks if _holds.is_enabled else ():
+        _join_left(lock)
+    return find_open()
+
+
 def _join_used(lease: LeaseBase) -> list[Transaction]:
-    """Returns the counting transactions that were used under a lease, also by a child task."""
-    used = () if lease._hold is None else lease._hold.find_used()
+    """Returns the counting transactions that were used under a lease, also by others."""
+    used = () if lease._hold is None else (*lease._hold.find_used(), *_callers.find_in_threads())
     return [transaction for one in used for transaction in one.join()]
 
 
@@ -207,7 +222,10 @@ def keep(lease: LeaseBase, transactions: list[Transaction] | None = None) -> boo
     if _holds.is_enabled:
         owners = [one for weak in lease._owners if (one := weak()) and not one.has_ended]
         lease._owners = frozenset(map(ref, [*owners, *used] or transactions))
+        for transaction in transactions:
+            _callers.note_kept(transaction, lease._lock._key)
     end_scope(lease)
+    _waiters.offer(lease._lock._key)
     return True
 
 
@@ -255,11 +273,38 @@ def lend(transactions: list[Transaction], lock: LockBase[LeaseT]) -> LeaseT | No
     return None if kept is None else lock._reuse_lease(kept)
 
 
+async def wait_or_borrow(
+    transactions: list[Transaction], lock: LockBase[LeaseT], wait: Callable[[], Awaitable[LeaseT]]
+) -> tuple[LeaseT, bool]:
+    """Awaits an acquire, unless another task of the caller's transaction passes its lease on.
+
+    Returns the lease, and whether it was lent.
+    """
+    lineage = _callers.find_lineage()
+    if lock._others or not (transactions or lineage) or trio_task() is not None:
+        return await wait(), False
+
+    def borrow() -> LeaseBase | None:
+        lenders = [*transactions, *_callers.find_left(lineage, lock._key)]
+        # If the kept lease can't serve this request, the wait goes on until its timeout.
+        with suppress(FencelockError):
+            return _native.Transaction.lend(_natives(lenders), lock._native)
+        return None
+
+    lease, kept = await _waiters.wait_or_borrow(
+        lock._key, wait, borrow, lambda unused: give_back([unused])
+    )
+    if lease is not None:
+        return lease, False
+    _join_left(lock)
+    return lock._reuse_lease(kept), True
+
+
 @contextmanager
 def lending(locks: Sequence[LockBase[LeaseT]]) -> Iterator[dict[int, LeaseT]]:
     """Lends the kept leases of a set, by their locks' positions. An error gives them back."""
     lent: dict[int, LeaseT] = {}
-    transactions = find_open()
+    transactions = find_lenders(*locks)
     try:
         for index, lock in enumerate(locks if transactions else ()):
             if (lease := lend(transactions, lock)) is not None:

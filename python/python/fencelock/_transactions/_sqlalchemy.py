@@ -1,8 +1,8 @@
 """Reports the transactions of SQLAlchemy's connections. Importing this module installs the hooks.
 
 Any read begins a transaction, so one counts only after a write. A caller is inside the transactions
-that it has used, or that its children have used under its lock. `_sqlalchemy_orm` adds those of
-sessions.
+that it has used, or that its children have used under its lock. `_callers` adds those that it has
+handed to others. `_sqlalchemy_orm` reports the transactions of sessions.
 """
 
 # ruff: noqa: ANN401
@@ -12,6 +12,7 @@ from __future__ import annotations
 import functools
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from contextvars import ContextVar
 from typing import Any, Final
 from weakref import WeakKeyDictionary, ref
@@ -22,7 +23,7 @@ from sqlalchemy.util import await_only
 
 from fencelock._process import _greenlets
 from fencelock._scopes._commits import before_commit, note_transaction
-from fencelock._transactions import _holds
+from fencelock._transactions import _callers, _holds
 from fencelock._transactions._kept import PendingJob, Transaction, Wait, finders
 from fencelock._transactions._statements import has_failed, is_write
 from fencelock.errors import WouldDeadlockError
@@ -30,13 +31,16 @@ from fencelock.errors import WouldDeadlockError
 TEST_OPTION: Final = "fencelock_test_transaction"
 """The execution option of a connection whose transaction surrounds a test, and so never counts."""
 
+CREATOR: Final = "_fencelock_creator"
+"""The attribute of a connection or session that has the `Caller` who created it."""
+
 by_root: WeakKeyDictionary[object, AlchemyTransaction] = WeakKeyDictionary()
 """Our record of each outermost transaction of a connection or session, which is dropped with it.
 
 A connection that a session has opened shares the session's record.
 """
 
-_used: ContextVar[tuple[tuple[object, ref[AlchemyTransaction]], ...]] = ContextVar(
+used_in_context: ContextVar[tuple[tuple[object, ref[AlchemyTransaction]], ...]] = ContextVar(
     "fencelock.sqlalchemy", default=()
 )
 """The transactions that the current context has used, each with its caller.
@@ -58,13 +62,16 @@ class AlchemyTransaction(Transaction):
             the same database kept it. The change may rest on old data, so it must not commit.
     """
 
-    def __init__(self, root: Any) -> None:
+    def __init__(self, root: Any, owner: object) -> None:
+        """`owner` is the connection or session of `root`."""
         super().__init__()
+        self.creator = getattr(owner, CREATOR, None)
         self.root = ref(root)
         self.has_write = False
         self.sessions: list[AlchemyTransaction] = []
         self.joined: list[AlchemyTransaction] = []
         self.foreign_lock: str | None = None
+        self._read_beside: set[_holds.Owners] = set()
         self._jobs: list[tuple[PendingJob, list[object]]] = []
 
     def find_counting(self) -> Iterator[AlchemyTransaction]:
@@ -85,6 +92,8 @@ class AlchemyTransaction(Transaction):
 
     def is_rival(self, owners: _holds.Owners, engines: list[Engine] | None = None) -> bool:
         """Whether this transaction can't see what a lease's owners have written to its database."""
+        if owners in self._read_beside:
+            return True
         others = {one for weak in owners if _is_open(one := weak())}
         if others & {self, *self.sessions, *self.joined} or others & {*self.find_counting()}:
             return False
@@ -95,6 +104,10 @@ class AlchemyTransaction(Transaction):
             if isinstance(one, AlchemyTransaction)
             for engine in one.find_engines()
         )
+
+    def note_read_beside(self, owners: _holds.Owners) -> None:
+        """Makes this transaction stay a rival after the owners' commit, as it has read old data."""
+        self._read_beside.add(owners)
 
     def note_loan(self, name: str, owners: _holds.Owners) -> None:
         if any(self.find_counting()) and self.is_rival(owners):
@@ -149,15 +162,20 @@ def _is_open(transaction: Transaction | None) -> bool:
 def note_use(transaction: AlchemyTransaction) -> None:
     """Records that the caller is inside a transaction."""
     _holds.note_use(transaction)
-    used, caller = _used.get(), _holds.identify_caller()
+    _callers.note_use(transaction)
+    used, caller = used_in_context.get(), _callers.identify_caller()
     if (entry := (caller, ref(transaction))) not in used:
-        _used.set((*(old for old in used if _is_open(old[1]())), entry))
+        used_in_context.set((*(old for old in used if _is_open(old[1]())), entry))
 
 
 def _find_open() -> list[AlchemyTransaction]:
     found: dict[AlchemyTransaction, None] = {}
-    for user, weak in _used.get():
-        if (used := weak()) is not None and not used.has_ended and user == _holds.identify_caller():
+    for user, weak in used_in_context.get():
+        if (
+            (used := weak()) is not None
+            and not used.has_ended
+            and user == _callers.identify_caller()
+        ):
             found.update(dict.fromkeys(used.find_counting()))
     return list(found)
 
@@ -177,7 +195,7 @@ def transaction_of(connection: Connection) -> AlchemyTransaction | None:
     if (root := connection.get_transaction()) is None:
         return None
     if (transaction := by_root.get(root)) is None:
-        transaction = by_root[root] = AlchemyTransaction(root)
+        transaction = by_root[root] = AlchemyTransaction(root, connection)
     return transaction
 
 
@@ -185,6 +203,11 @@ def can_count(connection: Connection) -> bool:
     """Whether a connection's writes await a real commit."""
     is_test = connection.get_execution_options().get(TEST_OPTION)
     return not is_test and not connection._is_autocommit_isolation()
+
+
+@event.listens_for(Engine, "engine_connect")
+def _note_creator(connection: Connection) -> None:
+    setattr(connection, CREATOR, _callers.register())
 
 
 @event.listens_for(Engine, "begin")
@@ -198,8 +221,10 @@ def _note_statement(connection: Connection, _cursor: object, sql: str, *_details
         return
     # A write is refused before it is sent, as it may wait forever for a row of the lock's owner.
     for name, owners in _holds.find_loans():
-        if transaction.is_rival(owners, [connection.engine]) and is_write(sql):
-            raise _foreign_lock_error(name)
+        if transaction.is_rival(owners, [connection.engine]):
+            if is_write(sql):
+                raise _foreign_lock_error(name)
+            transaction.note_read_beside(owners)
     for one in (transaction, *transaction.sessions):
         if one.foreign_lock is not None and is_write(sql):
             raise _foreign_lock_error(one.foreign_lock)
@@ -216,13 +241,27 @@ def _drop_jobs(connection: Connection, name: str, *_details: object) -> None:
         transaction.drop_jobs(name)
 
 
+def _has_failed(connection: Connection) -> bool:
+    """Whether PostgreSQL will answer the `COMMIT` with a rollback."""
+    if connection.invalidated or connection.dialect.name != "postgresql":
+        return False
+    if (answer := has_failed(connection.connection.driver_connection)) is not None:
+        return answer
+    # asyncpg doesn't report the state. A failed transaction refuses every statement.
+    try:
+        with closing(connection.connection.cursor()) as cursor:
+            cursor.execute("SELECT 1")
+    except Exception:
+        return True
+    return False
+
+
 @event.listens_for(Engine, "prepare_twophase")
 def _check(connection: Connection, *_details: object) -> None:
     if (transaction := transaction_of(connection)) is not None:
-        is_failed = not connection.invalidated and has_failed(
-            connection.connection.driver_connection
-        )
-        for one in (transaction, *transaction.sessions):
+        users = (transaction, *transaction.sessions)
+        is_failed = any(one.pending_jobs() for one in users) and _has_failed(connection)
+        for one in users:
             one.check(wait)
             one.has_failed |= is_failed
     before_commit(connection)

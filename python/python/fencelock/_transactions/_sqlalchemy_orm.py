@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Iterator
 from contextlib import suppress
+from typing import Any
 from weakref import ref
 
 from sqlalchemy import event, inspect
@@ -11,7 +13,9 @@ from sqlalchemy.engine import Connection, Engine
 from sqlalchemy.exc import UnboundExecutionError
 from sqlalchemy.orm.session import Session, SessionTransaction, _sessions
 
+from fencelock._transactions import _callers
 from fencelock._transactions._sqlalchemy import (
+    CREATOR,
     AlchemyTransaction,
     by_root,
     can_count,
@@ -72,7 +76,7 @@ def _transaction_of(session: Session) -> _SessionTransaction | None:
         return None
     transaction = by_root.get(root)
     if not isinstance(transaction, _SessionTransaction):
-        transaction = by_root[root] = _SessionTransaction(root)
+        transaction = by_root[root] = _SessionTransaction(root, session)
     return transaction
 
 
@@ -128,6 +132,18 @@ def _note_end(_session: Session, ended: SessionTransaction) -> None:
         transaction.end(wait, has_committed=False)
 
 
+def _note_creators() -> None:
+    """Wraps the constructor of sessions, which has no event."""
+    initialize = Session.__init__
+
+    @functools.wraps(initialize)
+    def note_creator(session: Session, *args: Any, **kwargs: Any) -> None:  # noqa: ANN401
+        setattr(session, CREATOR, _callers.register())
+        initialize(session, *args, **kwargs)
+
+    Session.__init__ = note_creator  # type: ignore[method-assign,assignment]
+
+
 def _adopt_open_transactions() -> None:
     """Serves a program that imports fencelock inside a transaction, whose writes nobody saw."""
     for session in list(_sessions.values()):
@@ -138,4 +154,5 @@ def _adopt_open_transactions() -> None:
                 transaction.has_write |= can_count(connection)
 
 
+_note_creators()
 _adopt_open_transactions()

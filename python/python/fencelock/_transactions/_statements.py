@@ -18,10 +18,10 @@ _IN_ERROR: Final = 3
 """`PQTRANS_INERROR` of libpq, as psycopg 2 and 3 report it."""
 
 
-def has_failed(driver_connection: object) -> bool:
-    """Whether PostgreSQL will answer a `COMMIT` with a rollback, as a statement has failed."""
-    info = getattr(driver_connection, "info", None)
-    return getattr(info, "transaction_status", None) == _IN_ERROR
+def has_failed(driver_connection: object) -> bool | None:
+    """Whether PostgreSQL will answer a `COMMIT` with a rollback; None if the driver doesn't say."""
+    status = getattr(getattr(driver_connection, "info", None), "transaction_status", None)
+    return None if status is None else bool(status == _IN_ERROR)
 
 
 def is_write(sql: object) -> bool:

@@ -29,7 +29,7 @@ from fencelock._every import NO_JOB, AsyncDecorator, async_decorator, passes_as_
 from fencelock._locked import P, R, locked_async
 from fencelock._process._credentials import CredentialsFunction, RunCoroutine
 from fencelock._redis._clients import RedisClient
-from fencelock._redis._connecting import check_keys, check_open_client
+from fencelock._redis._connecting import check_keys, check_lazily
 from fencelock._redis._probes import run_check_async
 from fencelock._transactions import _kept
 from fencelock.aio._credentials import LoopRunner
@@ -142,7 +142,7 @@ def connect(
     )
     if not check_bool(lazy, "lazy"):
         return Entering(_connect(client, url))
-    check_open_client(url)
+    check_lazily(url, client)
     return client
 
 

@@ -1,0 +1,50 @@
+"""Counts a call in anyio's thread pool as a step of the task that awaits it.
+
+FastAPI runs each `def` dependency, its end and a `def` handler that way, each in another copy of
+the request's context. Without this hook, one step's lock would miss another one's session.
+Importing this module installs the hook.
+"""
+
+# ruff: noqa: ANN401
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable
+from contextvars import ContextVar
+from typing import Any, Final
+
+from anyio import to_thread
+
+from fencelock._transactions import _callers, _holds, _sqlalchemy
+
+_VARIABLES: Final[tuple[ContextVar[Any], ...]] = (
+    _callers.latest,
+    _holds.holders,
+    _sqlalchemy.used_in_context,
+)
+"""What a step passes back to its task."""
+
+_original: Final[Any] = to_thread.run_sync
+
+
+@functools.wraps(_original)
+async def _run_sync(func: Callable[..., Any], *args: Any, **options: Any) -> Any:
+    task = _callers.identify_caller()
+    values: dict[ContextVar[Any], object] = {}
+
+    def step() -> Any:
+        _callers.act_for(task)
+        try:
+            return func(*args)
+        finally:
+            values.update({variable: variable.get() for variable in _VARIABLES})
+
+    try:
+        return await _original(step, **options)
+    finally:
+        for variable, value in values.copy().items():
+            variable.set(value)
+
+
+to_thread.run_sync = _run_sync  # type: ignore[assignment]

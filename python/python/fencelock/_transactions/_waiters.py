@@ -1,0 +1,90 @@
+"""Ends a task's wait for a lock as soon as its own transaction can lend it.
+
+Of two tasks that acquire one lock in one transaction, the second waits at the server. The first
+one's release never gets there.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+from weakref import WeakKeyDictionary, ref
+
+if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
+
+    from fencelock._process._leases import LockKey
+
+T = TypeVar("T")
+
+_Waits: TypeAlias = dict[ref[Callable[[], bool]], None]
+"""For each wait, in order, the function that tries to borrow the lease for it.
+
+The references are weak, so that the abandoned task of a closed loop can be collected.
+"""
+
+_waits: WeakKeyDictionary[AbstractEventLoop, dict[LockKey, _Waits]] = WeakKeyDictionary()
+"""The waits in each event loop. Only a loop's own thread changes its part."""
+
+
+def offer(key: LockKey) -> None:
+    """Lets the waiting tasks try to borrow a lock's lease. Any thread may call this."""
+    for weak in _waits.keyrefs():
+        if (loop := weak()) is not None and key in (by_lock := _waits.get(loop, {})):
+            # The program may have closed the loop without ending its tasks.
+            with suppress(RuntimeError):
+                loop.call_soon_threadsafe(_offer_in_loop, by_lock, key)
+
+
+def _offer_in_loop(by_lock: dict[LockKey, _Waits], key: LockKey) -> None:
+    for weak in tuple(by_lock.get(key, ())):
+        if (try_borrow := weak()) is not None and try_borrow():
+            return
+
+
+async def wait_or_borrow(
+    key: LockKey,
+    wait: Callable[[], Awaitable[T]],
+    borrow: Callable[[], Any],
+    give_back: Callable[[Any], None],
+) -> tuple[T | None, Any]:
+    """Returns the result of `wait`, or else what `borrow` has returned after an `offer`.
+
+    Args:
+        key: The lock.
+        wait: Acquires the lock from its server. It is cancelled after a loan.
+        borrow: Returns a kept lease, or None.
+        give_back: Gets the borrowed lease if the wait has ended in another way meanwhile.
+    """
+    import asyncio
+
+    loop = asyncio.get_running_loop()
+    interruption = asyncio.timeout(None)
+    borrowed: list[object] = []
+
+    def try_borrow() -> bool:
+        if borrowed or (lease := borrow()) is None:
+            return False
+        borrowed.append(lease)
+        interruption.reschedule(loop.time())
+        return True
+
+    by_lock = _waits.setdefault(loop, {})
+    entry: ref[Callable[[], bool]] = ref(try_borrow)
+    by_lock.setdefault(key, {})[entry] = None
+    try:
+        async with interruption:
+            # Another thread may have released the lease since the caller last asked for it.
+            try_borrow()
+            return await wait(), None
+    except TimeoutError:
+        if not borrowed:
+            raise
+        return None, borrowed.pop()
+    finally:
+        del by_lock[key][entry]
+        if not by_lock[key]:
+            del by_lock[key]
+        for lease in borrowed:
+            give_back(lease)
