@@ -118,7 +118,7 @@ type Error struct {
 func (e *Error) Error() string {
 	switch {
 	case e.Message != "":
-		return "fencelock: " + e.Message
+		return "fencelock: " + hidePasswords(e.Message)
 	case e.Kind != nil:
 		return "fencelock: " + e.Kind.Error()
 	default:
@@ -148,7 +148,7 @@ func publicError(err error) error {
 	e := &Error{
 		Kind:         kinds[failure.Code],
 		Code:         failure.Code,
-		Message:      failure.Message,
+		Message:      hidePasswords(failure.Message),
 		Lock:         failure.Lock,
 		Loss:         LossReason(failure.Loss),
 		Retryable:    failure.Retryable,

@@ -37,7 +37,9 @@ func newLease(ctx context.Context, client *Client, lock *engine.Lock, granted en
 }
 
 // String returns the lock's name and the fencing token, for logs.
-func (l *Lease) String() string { return fmt.Sprintf("lease of %q with fence %d", l.name, l.Fence()) }
+func (l *Lease) String() string {
+	return fmt.Sprintf("lease of %q with fence %d", withoutPassword(l.name), l.Fence())
+}
 
 // Name returns the lock's name, without the client's [Prefix].
 func (l *Lease) Name() string { return l.name }

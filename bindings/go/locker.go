@@ -100,7 +100,7 @@ func (l *Locker) acquire() (*Lease, error) {
 			return lease, err
 		}
 		if lockErr.Kind != ErrTimeout {
-			logger().Warn("fencelock: a Locker could not acquire its lock, and tries again", "lock", l.name, "error", err)
+			logger().Warn("fencelock: a Locker could not acquire its lock, and tries again", "lock", withoutPassword(l.name), "error", err)
 		}
 	}
 }

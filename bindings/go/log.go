@@ -76,5 +76,10 @@ func writeEngineLog(verbosity int, message string, fields ...any) {
 	if verbosity < len(levels) {
 		to = levels[verbosity]
 	}
-	logger().Log(context.Background(), to, "fencelock: "+message, fields...)
+	for i, field := range fields {
+		if text, isText := field.(string); isText {
+			fields[i] = withoutPassword(text)
+		}
+	}
+	logger().Log(context.Background(), to, "fencelock: "+hidePasswords(message), fields...)
 }

@@ -124,7 +124,7 @@ func (l *Lease) finishJob(ctx context.Context) error {
 	go func() {
 		defer l.Close()
 		if err := publicError(<-recorded); err != nil {
-			logger().Warn("fencelock: a finished job was not recorded, and may run again", "lock", l.name, "error", err)
+			logger().Warn("fencelock: a finished job was not recorded, and may run again", "lock", withoutPassword(l.name), "error", err)
 		}
 	}()
 	return contextDoneError(ctx, fmt.Sprintf("lock %q: the job has finished, and is being recorded in the background; "+
