@@ -245,3 +245,29 @@ func TestAFullServerCausesTheErrorOfGoRedisWhichIsAlsoOurs(t *testing.T) {
 		}
 	}
 }
+
+func TestAShorterExpiryLowersUntilAlthoughTheResponseIsLost(t *testing.T) {
+	t.Parallel()
+	s := start(t)
+	far := startProxy(t, s.server)
+	_, rs := connect(t, far.address)
+	mutex := rs.NewMutex("a", redsync.WithExpiry(10*time.Hour))
+	must(t, mutex.Lock())
+	// The server needs to know the script before its responses are cut off.
+	expectResults(t, []string{resultKind(mutex.Extend())}, "nil")
+	redsync.WithExpiry(time.Hour).Apply(mutex)
+	far.isCut.Store(true)
+	defer far.isCut.Store(false)
+	ctx, cancel := context.WithCancel(t.Context())
+	extended := make(chan bool)
+	go func() {
+		isExtended, _ := mutex.ExtendContext(ctx)
+		extended <- isExtended
+	}()
+	testredis.Eventually(t, "the key is shortened", func() bool { return s.rdb.PTTL(t.Context(), "a").Val() <= time.Hour })
+	cancel()
+	isExtended := <-extended
+	if left, valid := s.rdb.PTTL(t.Context(), "a").Val(), time.Until(mutex.Until()); isExtended || valid > left || valid < left/2 {
+		t.Error(isExtended, left, valid)
+	}
+}

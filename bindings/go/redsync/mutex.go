@@ -11,6 +11,13 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/redsync/internal/pool"
 )
 
+const (
+	// defaultDrift is the fraction of an expiry that the engine subtracts for the drift of the server's clock.
+	defaultDrift = 0.01
+	// precision is what the engine also subtracts, as Redis rounds an expiry.
+	precision = 2 * time.Millisecond
+)
+
 // Mutex is a lock that expires unless it is extended. [Redsync.NewMutex] makes it.
 type Mutex struct {
 	pool          *pool.Pool
@@ -19,7 +26,7 @@ type Mutex struct {
 	tries         int
 	delayFunc     DelayFunc
 	genValue      func() (string, error)
-	// extraDrift is the part of WithDriftFactor above the default of 0.01, which the engine already subtracts.
+	// extraDrift is the part of WithDriftFactor above defaultDrift, which the engine already subtracts.
 	extraDrift    float64
 	timeoutFactor float64
 	locksOnExtend bool
@@ -78,9 +85,10 @@ func (m *Mutex) Extend() (bool, error) { return m.ExtendContext(context.Backgrou
 
 // ExtendContext resets the lock's expiry, and reports whether it did. It fails with *ErrTaken if the mutex doesn't hold
 // the lock, with ErrExtendFailed if the response took the whole expiry, and with *RedisError without a response. Only on
-// Redis can this shorten a lock.
+// Redis can this shorten a lock. A shorter expiry lowers [Mutex.Until] even if the call fails.
 func (m *Mutex) ExtendContext(ctx context.Context) (bool, error) {
-	ctx, held, begun := orBackground(ctx), m.latestGrant(), time.Now()
+	ctx, begun := orBackground(ctx), time.Now()
+	held := m.limitUntil(m.until(begun, m.expiry-m.expiryFraction(defaultDrift)-precision))
 	remaining, err := m.actOnToken(ctx, held.value, engine.TokenSet)
 	if m.locksOnExtend && isTaken(err) {
 		err = m.acquire(ctx, reusableValue(held.value), 1, 0)
@@ -95,6 +103,20 @@ func (m *Mutex) ExtendContext(ctx context.Context) (bool, error) {
 	}
 	m.latest.CompareAndSwap(held, &grant{value: held.value, fence: held.fence, until: until})
 	return true, nil
+}
+
+// limitUntil lowers Until to limit, and returns the latest grant. The server may apply a shorter expiry although its
+// response is lost.
+func (m *Mutex) limitUntil(limit time.Time) *grant {
+	for {
+		held := m.latestGrant()
+		if !held.until.After(limit) {
+			return held
+		}
+		if lowered := (&grant{value: held.value, fence: held.fence, until: limit}); m.latest.CompareAndSwap(held, lowered) {
+			return lowered
+		}
+	}
 }
 
 // reusableValue returns the value for acquiring the lock again; nil for a value that fencelock generated, as such a

@@ -51,7 +51,7 @@ func WithSetNXOnExtend() Option {
 
 // WithDriftFactor is the fraction of the expiry that Until subtracts for clock drift. Default and minimum 0.01.
 func WithDriftFactor(factor float64) Option {
-	return OptionFunc(func(m *Mutex) { m.extraDrift = max(factor-0.01, 0) })
+	return OptionFunc(func(m *Mutex) { m.extraDrift = max(factor-defaultDrift, 0) })
 }
 
 // WithTimeoutFactor is the fraction of the expiry in which the server must respond to a try, and 50 ms at least. Lock
