@@ -13,7 +13,7 @@ import (
 )
 
 // closeCheckInterval is how often a companion checks whether it can close. goleak waits only 0.4 s for goroutines to end.
-const closeCheckInterval = 100 * time.Millisecond
+var closeCheckInterval = 100 * time.Millisecond
 
 // companion is the fencelock client of one go-redis client. A program can only close the latter, and go-redis has no hook
 // for that. So a companion stays open while it is in use or go-redis has a connection. A later call makes a new one.
@@ -25,6 +25,8 @@ type companion struct {
 	keys  dropin.KeyCheck
 	// pinged is closed after the companion's ping. A probe beside it would open a second connection, without the SELECT.
 	pinged chan struct{}
+	// checkNow asks the companion to check at once whether it can close.
+	checkNow chan struct{}
 }
 
 var (
@@ -43,7 +45,17 @@ func borrow(delegate redis.UniversalClient) (client *fencelock.Client, done func
 		if err != nil {
 			return nil, nil, err
 		}
-		c = &companion{delegate: delegate, client: client, keys: dropin.NewKeyCheck(delegate, client), pinged: make(chan struct{})}
+		// A program with a go-redis client for each request may close thousands of them between two regular checks.
+		for _, other := range companions {
+			select {
+			case other.checkNow <- struct{}{}:
+			default:
+			}
+		}
+		c = &companion{
+			delegate: delegate, client: client, keys: dropin.NewKeyCheck(delegate, client),
+			pinged: make(chan struct{}), checkNow: make(chan struct{}, 1),
+		}
 		companions[reflect.ValueOf(delegate)] = c
 		go c.closeWhenUnused()
 	}
@@ -82,7 +94,11 @@ func (c *companion) closeWhenUnused() {
 	// A program may use go-redis only for its locks. The ping opens the connection that redsync would have opened.
 	c.delegate.Ping(context.Background())
 	close(c.pinged)
-	for range time.Tick(closeCheckInterval) {
+	for ticks := time.Tick(closeCheckInterval); ; {
+		select {
+		case <-ticks:
+		case <-c.checkNow:
+		}
 		if c.delegate.PoolStats().TotalConns == 0 && c.removeIfUnused() {
 			// The client holds no lease, so a failure loses nothing.
 			_ = c.client.Close()
