@@ -21,7 +21,7 @@ module Fencelock
     # @api private
     def initialize(details = nil)
       is_from_library = details.respond_to?(:loss)
-      super(is_from_library ? details.reason : details)
+      super(is_from_library ? Passwords.hide(details.reason) : details)
       @code = is_from_library ? details.code : KINDS.index { |kind| is_a?(kind) }&.succ || 0
       @retryable = is_from_library && details.retryable
       @ambiguous = is_from_library && details.ambiguous
@@ -152,7 +152,10 @@ module Fencelock
   def self.call_uniffi
     yield
   rescue FencelockCalls::CallFailed::Failed => e
-    raise Error.of(e.details)
+    raise Error.of(e.details), cause: nil
+  rescue TypeError => e
+    # uniffi's message has the value of the wrong type.
+    raise e, Passwords.hide(e.message), cause: e.cause
   end
 
   # Converts seconds to ms, and rounds up.

@@ -76,7 +76,7 @@ module Fencelock
       replies
     end
 
-    def inspect = "#<Fencelock::Fenced #{@name.inspect} fence=#{@lease&.fence || @fence}>"
+    def inspect = Passwords.hide("#<Fencelock::Fenced #{@name.inspect} fence=#{@lease&.fence || @fence}>")
 
     private
 

@@ -54,7 +54,7 @@ module Fencelock
       Native.checked(:fencelock_fenced_file_replace, @handle, bytes, bytes.bytesize)
     end
 
-    def inspect = "#<Fencelock::FencedFile #{@path.inspect}>"
+    def inspect = Passwords.hide("#<Fencelock::FencedFile #{@path.inspect}>")
 
     private
 

@@ -52,7 +52,7 @@ module Fencelock
       stored ? confirm : withdraw
     end
 
-    def inspect = "#<Fencelock::JobReservation #{@name.inspect}>"
+    def inspect = Passwords.hide("#<Fencelock::JobReservation #{@name.inspect}>")
 
     private
 

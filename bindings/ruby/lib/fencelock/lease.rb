@@ -254,7 +254,7 @@ module Fencelock
       @end_callback.pop&.call if ended?
     end
 
-    def inspect = "#<Fencelock::Lease #{@name.inspect} fence=#{@fence}>"
+    def inspect = Passwords.hide("#<Fencelock::Lease #{@name.inspect} fence=#{@fence}>")
 
     # @api private
     def events = @client.events

@@ -5,6 +5,7 @@ module Fencelock
   # their arrival. All threads can share one `Lock`, and acquire it as often as needed.
   #
   # Locks are not reentrant. Inside a block of {#synchronize}, a wait for the same lock raises {WouldDeadlockError}.
+  # So does a wait in another fiber of that thread, as in Enumerator#next, unless a scheduler runs the waiting fiber.
   #
   # @example
   #   lock = client.lock("invoice-17", ttl: 30)
@@ -141,7 +142,7 @@ module Fencelock
       nil
     end
 
-    def inspect = "#<Fencelock::Lock #{@name.inspect}>"
+    def inspect = Passwords.hide("#<Fencelock::Lock #{@name.inspect}>")
 
     # Acquires the lock, and appends the lease to `leases`. A return value could be lost to an asynchronous exception,
     # but the caller's `ensure` always finds the array.

@@ -58,7 +58,7 @@ module Fencelock
       nil
     end
 
-    def inspect = "#<Fencelock::Locks #{@locks.map { |lock| lock.name.inspect }.join(" ")}>"
+    def inspect = Passwords.hide("#<Fencelock::Locks #{@locks.map { |lock| lock.name.inspect }.join(" ")}>")
 
     private
 

@@ -16,9 +16,9 @@ module Fencelock
 
     # @api private
     def initialize(line, text = line, fields = {})
-      super(line)
-      @text = text
-      @fields = fields
+      super(Passwords.hide(line))
+      @text = Passwords.hide(text)
+      @fields = fields.transform_values { |value| Passwords.without(value) }
     end
   end
 

@@ -33,7 +33,7 @@ module Fencelock
       # A lambda or a method that was written for a single lease refuses a second argument.
       @block.arity == 1 ? @block.call(reason) : @block.call(reason, name)
     rescue StandardError => e
-      Fencelock.logger.warn("the on_lost block of lock #{name.inspect} failed: #{e.inspect}")
+      Fencelock.logger.warn(Passwords.hide("the on_lost block of lock #{name.inspect} failed: #{e.inspect}"))
     end
   end
   private_constant :LossWatch

@@ -34,7 +34,7 @@ module Fencelock
       end
     end
 
-    def inspect = "#<Fencelock::Election #{@lock.name.inspect}>"
+    def inspect = Passwords.hide("#<Fencelock::Election #{@lock.name.inspect}>")
   end
 
   # A job that runs once for each tick or period.
