@@ -15,22 +15,27 @@ module Fencelock
       end
     end
 
+    # The scopes that a fiber is inside, the outermost first.
+    Stack = Struct.new(:fiber, :scopes)
+
     class << self
       # Runs a block that holds these locks by these leases.
       def inside(locks, leases)
-        outer = Thread.current[:fencelock_scopes]
+        scopes = (own_stack || new_stack).scopes
+        depth = scopes.size
         begin
-          Thread.current[:fencelock_scopes] = [*outer, Scope.new(locks, leases, leases.map(&:loans))]
+          scopes << Scope.new(locks, leases, leases.map(&:loans))
           yield
         ensure
-          Thread.current[:fencelock_scopes] = outer
+          scopes.pop if scopes.size > depth
         end
       end
 
-      # Raises {WouldDeadlockError} if a wait for these locks could only end after the caller's own block. A try and a
-      # timeout of 0 are no waits.
+      # Raises {WouldDeadlockError} if a wait for these locks could only end after a block that the wait itself stops.
+      # A try and a timeout of 0 are no waits.
       def refuse_nested(locks, timeout)
-        scopes = Thread.current[:fencelock_scopes] or return
+        scopes = stopped_by_wait
+        return if scopes.nil? || scopes.empty?
         return if Lock::TRY.equal?(timeout) || (timeout.is_a?(Numeric) && timeout <= 0)
 
         locks.each do |lock|
@@ -41,8 +46,26 @@ module Fencelock
 
       private
 
+      # ActionController::Live copies a fiber's variables to another thread, which must not share the stack.
+      def own_stack = Thread.current[:fencelock_scopes]&.then { |stack| stack if stack.fiber.equal?(Fiber.current) }
+
+      # The thread refers to its fibers' stacks weakly, so that an unfinished fiber can be garbage-collected.
+      def new_stack
+        thread = Thread.current
+        stacks = thread.thread_variable_get(:fencelock_stacks)
+        stacks ||= thread.thread_variable_set(:fencelock_stacks, ObjectSpace::WeakMap.new)
+        thread[:fencelock_scopes] = Stack.new(Fiber.current, []).tap { |stack| stacks[stack] = true }
+      end
+
+      # A scheduler runs other fibers during a wait. Without one, the wait stops the whole thread.
+      def stopped_by_wait
+        return own_stack&.scopes if Fiber.current_scheduler
+
+        Thread.current.thread_variable_get(:fencelock_stacks)&.keys&.flat_map(&:scopes)
+      end
+
       def deadlock(name, timeout)
-        text = "lock #{name.inspect}: the caller is inside a block that holds this lock, and would wait for itself; " \
+        text = "lock #{name.inspect}: a block of the caller's thread holds this lock, so it would wait for itself; " \
                "take the lock only once, and pass its lease to the inner code"
         Fencelock.error(WouldDeadlockError, text, name).tap { |error| error.extend(InPlaceOfTimeout) if timeout }
       end

@@ -27,7 +27,11 @@ module Fencelock
           hold = all[[client, name]] || new(client, name, shared)
           return unless hold.enter(user, shared, timeout)
 
-          Fencelock.checking_early_exit([hold.lease]) { yield hold }.tap { hold.leave(user, report_loss: true) }
+          result = Fencelock.checking_early_exit([hold.lease]) do
+            Scopes.inside([hold.lock], [hold.lease]) { yield hold }
+          end
+          hold.leave(user, report_loss: true)
+          result
         ensure
           hold&.leave(user)
         end
@@ -40,7 +44,7 @@ module Fencelock
         end
       end
 
-      attr_reader :lease
+      attr_reader :lock, :lease
 
       def initialize(client, name, shared)
         @client = client
@@ -57,8 +61,8 @@ module Fencelock
 
         lock = @client.lock(Hold.lock_name(@name), shared:, group: "advisory locks")
         # The gem with_advisory_lock gets a free lock however short the timeout is, and refuses no server.
-        lock = lock.with_full_first_attempt.for_drop_in
-        Hold.translate_outage { @lease = lock.acquire(timeout:) }
+        @lock = lock.with_full_first_attempt.for_drop_in
+        Hold.translate_outage { @lease = @lock.acquire(timeout:) }
         @all[[@client, @name]] = self
         true
       rescue AcquireTimeoutError
