@@ -18,6 +18,10 @@ class Sharded < ActiveRecord::Base
   self.abstract_class = true
 end
 
+class Tenant < ActiveRecord::Base
+  self.abstract_class = true
+end
+
 # The calls of with_advisory_lock on a real PostgreSQL.
 class TestAdvisoryLocks < Minitest::Test
   include Servers
@@ -40,6 +44,31 @@ class TestAdvisoryLocks < Minitest::Test
     end
     assert_equal [17, false], [result, taken?]
     assert_predicate Invoice.with_advisory_lock_result(name, &-> { false }), :lock_was_acquired?
+  end
+
+  def test_a_wait_in_an_enumerator_of_the_holder_is_refused
+    rows = Enumerator.new { |out| Invoice.with_advisory_lock(name) { out << 1 } }
+    Invoice.with_advisory_lock(name) { assert_raises(Fencelock::WouldDeadlockError) { rows.next } }
+  end
+
+  def test_the_clients_of_former_tenants_are_closed
+    lock_as = lambda do |tenant, &block|
+      Tenant.establish_connection(url: Servers.url("postgres"), options: "-c application_name=#{tenant}")
+      Tenant.with_advisory_lock("#{name}-#{tenant}") { |lease| block&.call(lease) || lease.events }
+    end
+    lock_as.call("busy") do |lease|
+      clients = Array.new(24) { |tenant| lock_as.call("tenant#{tenant}") }
+      open = ObjectSpace.each_object(Fencelock::Client).select { |client| clients.include?(client.events) }
+      assert_equal(9, open.count { |client| open?(client) })
+      assert_predicate lease, :held?
+    end
+    assert lock_as.call("tenant0")
+  end
+
+  def open?(client)
+    client.inspect_lock(name)
+  rescue Fencelock::ClosedError
+    false
   end
 
   def test_a_reading_role_locks_in_the_writing_database_of_its_shard

@@ -3,6 +3,7 @@
 require "active_support"
 require_relative "../fencelock"
 require_relative "schema_dump"
+require_relative "with_advisory_lock/clients"
 require_relative "with_advisory_lock/database"
 require_relative "with_advisory_lock/holds"
 require_relative "with_advisory_lock/model"
@@ -34,8 +35,12 @@ module Fencelock
         @client = target && SharedClients.for(target, is_checked: true)
       end
 
+      # Yields the client for a model's locks.
       # @api private
-      def client_for(model) = @client || Database.client(model) || Fencelock.client
+      def with_client(model, &)
+        url = Database.url(model) unless @client
+        url ? Clients.use(url, model.connection_pool, &) : yield(@client || Fencelock.client)
+      end
     end
   end
 end

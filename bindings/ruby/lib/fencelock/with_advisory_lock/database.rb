@@ -2,7 +2,7 @@
 
 module Fencelock
   module AdvisoryLocks
-    # Builds a client from an entry in database.yml.
+    # Builds a URL from an entry in database.yml.
     # @api private
     module Database
       # The settings that decide where and how libpq connects. The engine rejects those that it doesn't support.
@@ -11,15 +11,15 @@ module Fencelock
         sslmode sslrootcert sslcert sslkey sslpassword sslcrl ssl_min_protocol_version
       ].freeze
 
-      # The clients by the identity of a configuration's frozen hash, as building the URL for each lock is slow.
-      @clients = ObjectSpace::WeakMap.new
+      # The URLs by the identity of a configuration's frozen hash, as building the URL for each lock is slow.
+      @urls = ObjectSpace::WeakMap.new
 
-      # Returns the shared client for this model; nil if its database is not PostgreSQL.
-      def self.client(model)
+      # Returns the URL of this model's database; nil if that is not PostgreSQL.
+      def self.url(model)
         config = writable_config(model)
         return unless config.adapter.to_s.include?("postg")
 
-        @clients[config.configuration_hash] ||= shared_client(config.configuration_hash)
+        @urls[config.configuration_hash] ||= build_url(config.configuration_hash)
       end
 
       # Returns the model's configuration, or that of its writing role while the model reads from a replica. A replica
@@ -36,12 +36,12 @@ module Fencelock
         model.connection_db_config
       end
 
-      def self.shared_client(given)
+      def self.build_url(given)
         settings = given.merge({dbname: given[:database], user: given[:username]}.compact).slice(*PASSED)
         query = settings.filter_map { |name, value| "#{name}=#{Fencelock.escape(value)}" unless value.to_s.empty? }
-        SharedClients.for("postgres:///?#{query.join("&")}")
+        "postgres:///?#{query.join("&")}".freeze
       end
-      private_class_method :writable_config, :shared_client
+      private_class_method :writable_config, :build_url
     end
     private_constant :Database
   end

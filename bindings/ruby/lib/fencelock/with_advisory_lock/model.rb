@@ -29,8 +29,9 @@ module Fencelock
         # - `blocking`: no effect, as every waiter is notified.
         #
         # Raises ActiveRecord::ConnectionNotEstablished if the server can't be reached, {LockLostError} after the block
-        # if the lease was lost, and {WouldDeadlockError} for an exclusive lock inside the shared one. After a loss,
-        # each transaction that begins in the block raises that error too, and rolls back.
+        # if the lease was lost, and {WouldDeadlockError} for an exclusive lock inside the shared one, or for a wait
+        # in another fiber of the holder's thread, without a scheduler. After a loss, each transaction that begins in
+        # the block raises {LockLostError} too, and rolls back.
         def with_advisory_lock(name, options = {}, &)
           outcome = with_advisory_lock_result(name, options, &)
           outcome.lock_was_acquired? && outcome.result
@@ -75,22 +76,27 @@ module Fencelock
         @model = model
         Fencelock.refuse_address(name, name.to_s)
         @name = "#{ENV.fetch("WITH_ADVISORY_LOCK_PREFIX", nil)}#{name}"
-        @client = AdvisoryLocks.client_for(model)
         @deadline = @options[:timeout_seconds]&.then { |seconds| now + seconds.to_f }
       end
 
-      def held? = Hold.translate_outage { @client.inspect_lock(Hold.lock_name(@name)).holders.any? }
+      def held?
+        AdvisoryLocks.with_client(@model) do |client|
+          Hold.translate_outage { client.inspect_lock(Hold.lock_name(@name)).holders.any? }
+        end
+      end
 
-      def run(block)
+      def run(block) = AdvisoryLocks.with_client(@model) { |client| run_with(client, block) }
+
+      private
+
+      def run_with(client, block)
         connection = transaction_connection if @options[:transaction]
-        outcome = Hold.use(@client, @name, @options[:shared] ? true : false, @deadline && (@deadline - now)) do |hold|
+        outcome = Hold.use(client, @name, @options[:shared] ? true : false, @deadline && (@deadline - now)) do |hold|
           TransactionHold.new(hold, connection) if connection
           Result.new(true, tracking_name { call(block, hold.lease) })
         end
         outcome || Result.new(false)
       end
-
-      private
 
       def transaction_connection
         @model.connection_pool.with_connection do |connection|

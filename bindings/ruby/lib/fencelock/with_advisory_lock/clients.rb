@@ -1,0 +1,58 @@
+# frozen_string_literal: true
+
+module Fencelock
+  module AdvisoryLocks
+    # The clients of the models' databases. A program may connect to its tenant's database for each request, and can
+    # close only Active Record's connections. So a client is closed once it is idle, not recent, and its pool is closed.
+    # @api private
+    module Clients
+      # How many idle clients stay connected although Active Record has left their databases.
+      MAX_IDLE = 8
+
+      # A client, the pool of its last call, and the number of its running calls.
+      Entry = Struct.new(:client, :pool, :calls) do
+        # A lock with `transaction: true` outlasts its call.
+        def idle?
+          calls.zero? && (pool.discarded? || !pool.connected?) &&
+            !Fencelock.call_uniffi { FencelockCalls.has_leases(client.handle) }
+        end
+      end
+
+      @mutex = Mutex.new
+      # The entries by URL, the least recently used first.
+      @entries = {}
+
+      class << self
+        # Yields the client of a URL, which stays open during the block. `pool` is Active Record's for that database.
+        def use(url, pool)
+          entry = nil
+          Thread.handle_interrupt(UNINTERRUPTED) do
+            entry, unwanted = @mutex.synchronize { enter(url, pool) }
+            unwanted.each { |idle| idle.client.close }
+          end
+          yield entry.client
+        ensure
+          Thread.handle_interrupt(UNINTERRUPTED) { @mutex.synchronize { entry.calls -= 1 } } if entry
+        end
+
+        private
+
+        # Returns the URL's entry, and the entries that have made room for it.
+        def enter(url, pool)
+          known = @entries.delete(url)
+          unwanted = known ? [] : remove_idle
+          entry = @entries[url] = known || Entry.new(Fencelock.connect(url, lazy: true), pool, 0)
+          entry.pool = pool
+          entry.calls += 1
+          [entry, unwanted]
+        end
+
+        def remove_idle
+          urls = @entries.filter_map { |url, entry| url if entry.idle? }
+          urls[0...-MAX_IDLE].map { |url| @entries.delete(url) }
+        end
+      end
+    end
+    private_constant :Clients
+  end
+end
