@@ -97,7 +97,15 @@ function nextStep(pick: Picker): Step {
         `acquire ${resources} for ${duration} with drift ${driftFactor}`,
         async (side) => side.add(await side.redlock.acquire(resources, duration, { driftFactor })),
     ];
-    const extend = withLock(`extend to ${duration}`, async (side, lock) => side.add(await lock.extend(duration)));
+    const extend = withLock(`extend to ${duration}`, async (side, lock) => {
+        try {
+            return side.add(await lock.extend(duration));
+        } catch (error) {
+            // redlock keeps the expiration of a lock that it has found lost. The drop-in resets it.
+            lock.expiration = 0;
+            throw error;
+        }
+    });
     const release = withLock("release", async (_, lock) => ({
         facts: [(await lock.release()).attempts.length],
         times: [],

@@ -131,3 +131,47 @@ test("a using learns of the loss of one resource, keeps the others, and then rel
     await assert.rejects(using, ({ cause }: { cause: Error }) => /applied to: 2 of the 3 /.test(cause.message));
     assert.equal(await server.command("EXISTS used-0000 used-0002"), ":0");
 });
+
+type Extensible = {
+    expiration: number;
+    extend(duration: number): Promise<Extensible>;
+};
+
+const VERSIONS: Record<string, (locks: Client, names: string[]) => Promise<Extensible>> = {
+    "redlock 5": (locks, names) => new Redlock([locks]).acquire(names, 10 * LONG_TTL),
+    "redlock 4": (locks, names) => new Redlock4([locks]).lock(names, 10 * LONG_TTL),
+};
+
+for (const [version, acquire] of Object.entries(VERSIONS)) {
+    test(`the expiration of ${version} is never later than the key's`, async () => {
+        const names = namesOf(`shortened ${version}`, 2);
+        const isEarly = (lock: Extensible) => lock.expiration <= Date.now() + LONG_TTL;
+        const lock = await acquire(client, names);
+        await assert.rejects(lock.extend(Number.NaN));
+        assert.ok(!isEarly(lock));
+        // The response to the second call may never come, and its request follows that of the first.
+        const [longer, shorter] = [lock.extend(20 * LONG_TTL), lock.extend(LONG_TTL)];
+        assert.ok(isEarly(lock));
+        assert.ok(isEarly(await longer));
+        const last = await shorter;
+        assert.ok(isEarly(last) && last.expiration > Date.now());
+        await client.forceRelease(names[1] as string);
+        await assert.rejects(last.extend(LONG_TTL));
+        assert.equal(last.expiration, 0);
+    });
+}
+
+test("reading each token of a using takes no longer in a larger set", async () => {
+    const READS = 1000;
+    const costOf = (count: number) =>
+        new Redlock([memory]).using(namesOf(`tokens${count}`, count), LONG_TTL, async (_, context) => {
+            const before = process.cpuUsage();
+            for (let at = 0; at < READS; at++) {
+                assert.ok(context.lock.fences[context.lock.resources[at % count] as string]);
+            }
+            const { user, system } = process.cpuUsage(before);
+            return user + system;
+        });
+    const [small, large] = [await costOf(2), await costOf(READS)];
+    assert.ok(large < 5 * small, `${small} and ${large} µs`);
+});

@@ -8,7 +8,30 @@ export function escapeControls(text: string): string {
     return text.replace(CONTROLS, (control) => `\\u${control.charCodeAt(0).toString(16).padStart(4, "0")}`);
 }
 
+/** A login in a URL, also a mistyped one, or the password of a connection string. */
+const PASSWORD = /[:/]\/[^:]*:.*@|(password|pwd)\s*=/is;
+const QUOTED_TEXT = /"(?:[^"\\]|\\.)*"/gs;
+/** A password outside of quotes, as in a holder's label. Advice writes the word "password" in its place. */
+const BARE_PASSWORD = /([:/]\/[^\s:/]*:)(?!password@)\S+(?=@)|((?:password|pwd)=)\S+/gi;
+
+/** Returns a name or an option's value, or a placeholder if it has a password. A program may give its URL in the wrong place. @internal */
+export function withoutPassword(text: string): string {
+    return PASSWORD.test(text) ? "<URL>" : text;
+}
+
+/** Replaces each text with a password that a message quotes, and any other password in it. @internal */
+export function hidePasswords(message: string): string {
+    return message
+        .replace(QUOTED_TEXT, (text) => (PASSWORD.test(text) ? '"<URL>"' : text))
+        .replace(BARE_PASSWORD, "$1$2***");
+}
+
+/** Returns what `console.log` shows for a lock: the object itself, unless its name has a password. @internal */
+export function inspectNamed(lock: { readonly name: string }): unknown {
+    return PASSWORD.test(lock.name) ? `${lock.constructor.name} { ${quoted(lock.name)} }` : lock;
+}
+
 /** Returns a text in quotes, as JSON that is safe to print. @internal */
 export function quoted(text: string): string {
-    return escapeControls(JSON.stringify(text));
+    return escapeControls(JSON.stringify(withoutPassword(text)));
 }

@@ -35,13 +35,13 @@ import {
     tokensOf,
     type Untyped,
 } from "./common.js";
+import { extendAll } from "./extensions.js";
 import {
     acquireAll,
     attemptsOf,
     chosenValue,
     DEFAULTS,
     expirationOf,
-    extendAll,
     isFailure,
     meanPauseOf,
     namesOf,
@@ -249,8 +249,8 @@ function partlyAppliedError(applied: number, all: number, cause?: unknown): Reso
  *   failed.
  * - The time that a call spends waiting doesn't count against the lock's duration. So `lock.expiration` can be later than with
  *   redlock. The Redis key never expires before `lock.expiration`.
- * - If the lock is lost, `extend` and `release` fail at once. In an outage, the message of an `ExecutionError` ends with the
- *   underlying error.
+ * - If the lock is lost, `extend` and `release` fail at once, and `expiration` becomes 0. In an outage, the message of an
+ *   `ExecutionError` ends with the underlying error.
  * - If you call `using` with a duration of up to 1 h, fencelock renews the lock in the background. It does so three times within
  *   each duration. If fencelock renews a lock in the background, it also releases the lock when the process exits.
  * - If you override `acquire`, pass its `settings` object on to the original method. Otherwise `using` can't renew the lock in
@@ -413,7 +413,8 @@ export class Redlock5 extends EventEmitter {
     }
 
     /**
-     * Keeps a lock for `duration` from now on. A lock that the engine renews for a `using` is never shortened.
+     * Keeps a lock for `duration` from now on. A lock that the engine renews for a `using` is never shortened. For any other, a
+     * shorter time lowers `expiration` even if the call fails.
      *
      * @returns The lock that replaces the given one.
      * @throws The errors of {@link release}.
@@ -428,14 +429,20 @@ export class Redlock5 extends EventEmitter {
         // redlock's `using` retries an extension until the lock expires, whatever the client's settings are.
         const outage = extending.has(existing) ? Math.max(existing.expiration - start, 0) : outageOf(this.#givenClient);
         const action = renewing.has(value) ? TokenAction.AT_LEAST : TokenAction.SET;
-        const safe = await this.#send(
-            extendAll(this.#clientOf(existing), names, value, duration, outage, closed, action),
-        );
-        if (safe === false) {
+        const client = this.#clientOf(existing);
+        const extension = {
+            client,
+            duration,
+            timing: this.#timing(settings),
+            outage,
+            closed,
+            action,
+        };
+        const expiration = await this.#send(extendAll(existing, names, extension));
+        if (expiration === false) {
             throw this.#failure(partlyAppliedError(0, names.length));
         }
         existing.expiration = 0;
-        const expiration = expirationOf(start, safe, duration, this.#timing(settings));
         const lock = new Lock(this, resources, value, this.#attempts(), expiration, settings);
         lock.fences = existing.fences ?? {};
         lock.fence = existing.fence;

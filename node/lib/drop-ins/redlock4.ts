@@ -8,6 +8,7 @@ import { EventEmitter } from "node:events";
 import { type Client, TokenAction } from "../api/client.js";
 import { AcquireTimeoutError, InvalidArgumentError, UnsupportedError } from "../base/error.js";
 import { nextTick } from "../base/globals.js";
+import { hidePasswords } from "../base/text.js";
 import { type AnyClient, asClientError, holdingClient, lockingClient, onlyClient, outageOf } from "./clients.js";
 import { closeSignalOf, quitClient } from "./closing.js";
 import {
@@ -20,13 +21,13 @@ import {
     tokensOf,
     type Untyped,
 } from "./common.js";
+import { extendAll } from "./extensions.js";
 import {
     acquireAll,
     attemptsOf,
     chosenValue,
     DEFAULTS,
     expirationOf,
-    extendAll,
     isFailure,
     meanPauseOf,
     namesOf,
@@ -98,7 +99,7 @@ class LockError extends Error {
         public attempts = 0,
         options?: { cause?: unknown },
     ) {
-        super(message, options);
+        super(hidePasswords(String(message)), options);
         exposeMessage(this);
     }
 }
@@ -260,7 +261,7 @@ class Redlock extends EventEmitter {
         }
     }
 
-    /** Keeps a lock for `ttl` from now on. The result is the same lock. */
+    /** Keeps a lock for `ttl` from now on. The result is the same lock. A shorter time lowers `expiration` even if the call fails. */
     extend(lock: Lock, ttl: number, callback?: Callback<Lock>): Promise<Lock> {
         return withCallback(this.#extend(lock, ttl), callback);
     }
@@ -271,15 +272,19 @@ class Redlock extends EventEmitter {
             throw new LockError(expired, 0);
         }
         const message = `${exceededText(this.retryCount, lock.resource)} ${expired}`;
-        const start = Date.now();
         const [outage, closed] = [outageOf(this.#givenClient), closeSignalOf(this.#givenClient)];
-        const names = namesOf(lock.resource);
-        const request = extendAll(this.#clientOf(lock), names, lock.value, ttl, outage, closed);
-        const safe = await this.#send(request, message);
-        if (safe === false) {
+        const extension = {
+            client: this.#clientOf(lock),
+            duration: ttl,
+            timing: this,
+            outage,
+            closed,
+        };
+        const expiration = await this.#send(extendAll(lock, namesOf(lock.resource), extension), message);
+        if (expiration === false) {
             throw new LockError(message, 1);
         }
-        lock.expiration = expirationOf(start, safe, ttl, this);
+        lock.expiration = expiration;
         return lock;
     }
 

@@ -1,10 +1,10 @@
 /** Acquires resources with the settings of redlock, for the drop-ins of its versions 4 and 5. */
 
 import { isUtf8 } from "node:buffer";
-import { type Client, type DropInOptions, TokenAction } from "../api/client.js";
+import type { DropInOptions } from "../api/client.js";
 import type { Lease } from "../api/lease.js";
 import { FencelockError, InvalidArgumentError, UnsupportedError } from "../base/error.js";
-import { actByTokens, checkExpiry, UNLIMITED_WAIT_MS } from "./common.js";
+import { UNLIMITED_WAIT_MS } from "./common.js";
 import { acquireInPlace, type Wanted } from "./places.js";
 
 /** @internal */
@@ -94,27 +94,6 @@ export function acquireAll(wanted: Wanted, names: string[], options: DropInOptio
         }
         return locks[0] ? [await locks[0].acquire({ timeout, signal })] : [];
     });
-}
-
-/**
- * Sets the expiry of all resources. As in redlock, none keeps the new expiry if one is lost.
- *
- * @returns For how many ms from the start of the call all are certainly held; `false` if one is not held.
- * @internal
- */
-export async function extendAll(
-    client: Client,
-    names: string[],
-    value: string,
-    duration: number,
-    outage: number,
-    closed: AbortSignal | undefined,
-    action: TokenAction = TokenAction.SET,
-): Promise<number | false> {
-    checkExpiry(duration);
-    closed?.throwIfAborted();
-    const { count, valid } = await actByTokens(client, names, value, action, outage, duration);
-    return count === names.length && valid;
 }
 
 /** Returns how many attempts redlock would have made in the wait for these leases, or in a wait without success. @internal */
