@@ -1,4 +1,8 @@
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer, get } from "node:http";
+import type { AddressInfo } from "node:net";
+import { PassThrough, Readable } from "node:stream";
 import { test } from "node:test";
 import {
     AcquireTimeoutError,
@@ -421,4 +425,38 @@ test("work that would run after the release is refused", async () => {
         assert.ok(wasHeld);
         assert.ok(await call(() => [Promise.resolve("finished")]));
     }
+});
+
+test("a stream that would run after the release is refused", async () => {
+    async function* rows() {
+        yield await server.command("PING");
+    }
+    const web = () => Readable.toWeb(Readable.from(rows())) as ReadableStream;
+    const results = [() => Readable.from(rows()), () => new PassThrough(), web, () => new Response(web())];
+    for (const result of results) {
+        await assert.rejects(client.lock("stream").using<unknown>(result), {
+            name: "InvalidArgumentError",
+            message: /pipeline/,
+        });
+        await assert.rejects(client.every("stream", 3_600_000, result), {
+            message: /pipeline/,
+        });
+    }
+});
+
+test("a finished body, and what another server sends, may be read after the release", async (t) => {
+    const http = createServer((_, response) => response.write("open")).listen(0, "127.0.0.1");
+    t.after(() => http.close().closeAllConnections());
+    await once(http, "listening");
+    const url = `http://127.0.0.1:${(http.address() as AddressInfo).port}`;
+    const lock = client.lock("no-stream");
+    assert.deepEqual(await (await lock.using(() => Response.json({ id: 7 }))).json(), { id: 7 });
+    assert.equal((await lock.using(() => new Response(null, { status: 204 }))).status, 204);
+    assert.deepEqual(await (await lock.using(() => new PassThrough({ encoding: "utf8" }).end("all"))).toArray(), [
+        "all",
+    ]);
+    await (await lock.using(() => fetch(url))).body?.cancel();
+    const message = await lock.using(async () => (await once(get(url), "response"))[0]);
+    (await lock.using(() => message.socket)).destroy();
+    message.on("error", () => undefined);
 });

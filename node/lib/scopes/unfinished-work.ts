@@ -1,5 +1,6 @@
 /** Refuses the functions and results of a `using` or a job whose work would run after the release. */
 
+import type { Duplex } from "node:stream";
 import { InvalidArgumentError } from "../base/error.js";
 import { quoted } from "../base/text.js";
 
@@ -26,7 +27,7 @@ export function generatorError(lock: string): InvalidArgumentError {
  * Checks the result of a function that has run under a lock.
  *
  * @returns `undefined` unless the result is an array with promises. The caller then awaits the check before the release.
- * @throws {InvalidArgumentError} The result is a generator, or has promises that are not fulfilled.
+ * @throws {InvalidArgumentError} The result is a generator or an unfinished stream, or has promises that are not fulfilled.
  * @internal
  */
 export function refuseUnfinishedWork(result: unknown, lock: string): Promise<void> | undefined {
@@ -34,7 +35,47 @@ export function refuseUnfinishedWork(result: unknown, lock: string): Promise<voi
     if (tag === "Generator" || tag === "AsyncGenerator") {
         throw generatorError(lock);
     }
+    if (tag === "ReadableStream" || (tag === "Response" ? hasStreamedBody(result as Response) : isProducing(result))) {
+        throw new InvalidArgumentError(
+            `lock ${quoted(lock)}: the function has returned a stream, which would run after the release; finish it in the ` +
+                "function, as by `await pipeline(stream, destination)`, or write `await using lease = await lock.acquire()` " +
+                "inside the stream's generator. If the stream needs no lock, create it after the call",
+            { lock },
+        );
+    }
     return Array.isArray(result) && result.some(isPromise) ? refusePending(result.filter(isPromise), lock) : undefined;
+}
+
+/** Whether a value is a stream of Node that has yet to produce data. A socket or an HTTP message only receives another's data. */
+function isProducing(value: unknown): boolean {
+    const stream = value as (Duplex & { _readableState?: { ended: boolean } }) | null | undefined;
+    // Only the private state shows that a stream has buffered all of its data.
+    return (
+        typeof stream === "object" &&
+        stream !== null &&
+        "_readableState" in stream &&
+        stream.readable &&
+        !(stream._readableState?.ended || stream.writableEnded || "remoteAddress" in stream || "httpVersion" in stream)
+    );
+}
+
+/**
+ * Whether a `Response` has an unread stream of the program as its body. Each body looks like a stream, but the runtime makes byte
+ * streams for a text, a blob and the result of `fetch`.
+ */
+function hasStreamedBody(response: Response): boolean {
+    // In Bun and Deno, a text's body is no byte stream, so nothing sets it apart.
+    const isMade = response.url === "" && !response.bodyUsed && isByteStream(new Response("text").body);
+    return isMade && !response.body?.locked && !isByteStream(response.body);
+}
+
+function isByteStream(stream: ReadableStream | null): boolean {
+    try {
+        stream?.getReader({ mode: "byob" }).releaseLock();
+        return true;
+    } catch {
+        return false;
+    }
 }
 
 function isPromise(value: unknown): value is Promise<unknown> {
