@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Client, connect, DistributedLock, InvalidArgumentError, Lock, setLog, UnavailableError } from "fencelock";
-import { aborted, client, eventually, serve, server, startServer } from "./server.mjs";
+import Redlock4 from "fencelock/redlock4";
+import { aborted, client, eventually, memory, serve, server, startServer } from "./server.mjs";
 
 serve();
 
@@ -148,6 +149,49 @@ test("errors and inspect() do not show the password", async () => {
     shown.push(client.server, inspect(client));
     assert.ok(!shown.some((text) => String(text).includes("sesame")), String(shown));
     assert.match(inspect(client), /^Client \{ redis:\/\/127\.0\.0\.1:\d+\/0 \}$/);
+});
+
+test("a connection string in another place shows no password", async (t) => {
+    const { inspect } = await import("node:util");
+    const shown: unknown[] = [];
+    let losses = 0;
+    setLog((record) => {
+        shown.push(record);
+        losses += Number(record.message === "lease lost");
+    });
+    t.after(() => setLog(undefined));
+    const failureOf = async (call: () => unknown) =>
+        assert.rejects(
+            async () => call(),
+            (error) => shown.push(error) > 0,
+        );
+    for (const text of ["redis://user:sesame@host", "host=db password=sesame", "Server=db;Pwd=sesame"]) {
+        const lock = memory.lock(text, { label: text });
+        const lease = await lock.acquire();
+        shown.push(lock, lease, new DistributedLock(text), memory.lockAll([text]), memory.election(text));
+        await failureOf(() => lock.acquire({ timeout: 10 }));
+        await failureOf(() => new DistributedLock(text, { ttl: text as Any }));
+        await failureOf(() => memory.lockAll([text, text]));
+        await failureOf(() => memory.adopt(text));
+        await failureOf(() => new Redlock4([memory], { retryCount: 0 }).lock(text, 1000));
+        await failureOf(() => new Redlock4([memory]).lock("a", text as Any));
+        for (const option of ["tlsMinVersion", "tlsServerName", "tlsCa", "tlsCert", "connectTimeout"]) {
+            await failureOf(() =>
+                connect(server.url.replace("redis", "rediss"), {
+                    connectTimeout: 100,
+                    [option]: text,
+                }),
+            );
+        }
+        await memory.forceRelease(text);
+        await failureOf(() => lease.renew());
+    }
+    await eventually(() => losses > 0, "the record");
+    assert.deepEqual(
+        shown.map((one) => inspect(one, { depth: 9 })).filter((text) => text.includes("sesame")),
+        [],
+    );
+    assert.match(inspect(memory.lock("user:ann@example.com")), /name: 'user:ann@example.com'/);
 });
 
 test("setLog sends the log to the given listener", async () => {

@@ -6,6 +6,7 @@
 
 import type { Failure } from "../native.js";
 import { type Holder, toHolder } from "./holder.js";
+import { hidePasswords, withoutPassword } from "./text.js";
 
 /** Why a lease was lost. */
 export type LossReason =
@@ -78,8 +79,8 @@ export abstract class FencelockError extends Error {
     declare readonly detail?: ErrorDetail | undefined;
 
     constructor(message = "", details: ErrorDetails = {}) {
-        super(message, details.cause === undefined ? undefined : { cause: details.cause });
-        this.lock = details.lock;
+        super(hidePasswords(String(message)), details.cause === undefined ? undefined : { cause: details.cause });
+        this.lock = details.lock && withoutPassword(details.lock);
         this.retryable = details.retryable ?? false;
         this.ambiguous = details.ambiguous ?? false;
         if (details.detail !== undefined) {

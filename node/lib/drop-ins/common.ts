@@ -7,6 +7,7 @@ import type { Client, DropInOptions, TokenAction } from "../api/client.js";
 import type { Lease } from "../api/lease.js";
 import { LeaseSet } from "../api/leases.js";
 import { InvalidArgumentError, LockLostError, UnsupportedError } from "../base/error.js";
+import { withoutPassword } from "../base/text.js";
 import { flushRequests } from "../engine/last-releases.js";
 import type { HeldParts } from "../native.js";
 
@@ -37,7 +38,9 @@ export function canRenew(client: Client, ttl: number, token: string | undefined)
 /** Refuses an expiry that Redis would refuse. The engine would treat infinity as no expiry, and 0 as a release. @internal */
 export function checkExpiry(time: number): void {
     if (!(Number.isFinite(time) && time > 0)) {
-        throw new InvalidArgumentError(`the lock's duration is ${String(time)}; give a finite number of ms above 0`);
+        throw new InvalidArgumentError(
+            `the lock's duration is ${withoutPassword(String(time))}; give a finite number of ms above 0`,
+        );
     }
 }
 

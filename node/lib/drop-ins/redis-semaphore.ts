@@ -21,6 +21,7 @@ import {
     LockLostError,
 } from "../base/error.js";
 import { clearInterval, performance, setInterval } from "../base/globals.js";
+import { withoutPassword } from "../base/text.js";
 import { type AnyClient, asClientError, holdingClient, lockingClient, onlyClient, outageOf } from "./clients.js";
 import { untilClosed } from "./closing.js";
 import {
@@ -276,7 +277,7 @@ export class Mutex implements AsyncDisposable {
     }
 
     #timeoutText(): string {
-        return `Acquire ${this._kind} ${this._key} timeout`;
+        return `Acquire ${this._kind} ${withoutPassword(this._key)} timeout`;
     }
 
     /**
@@ -425,7 +426,7 @@ export class Mutex implements AsyncDisposable {
         }
         // The other permits are of no use any more.
         releaseAll(holding.leases).catch(() => undefined);
-        const error = new LostLockError(`Lost ${this._kind} for key ${this._key}`, { cause });
+        const error = new LostLockError(`Lost ${this._kind} for key ${withoutPassword(this._key)}`, { cause });
         const { onLockLost } = this.#options;
         if (onLockLost) {
             Promise.resolve().then(() => onLockLost.call(this, error));

@@ -4,7 +4,7 @@ import { inspect } from "node:util";
 import { native } from "#binary";
 import { InvalidArgumentError } from "../base/error.js";
 import { nextTick } from "../base/globals.js";
-import { escapeControls, quoted } from "../base/text.js";
+import { escapeControls, hidePasswords, quoted, withoutPassword } from "../base/text.js";
 import type { RecordParts } from "../native.js";
 
 /** The severity of a record. */
@@ -83,7 +83,13 @@ function emitSafely(record: LogRecord): void {
 }
 
 /** Passes a record to the listener, or emits it as a warning. @internal */
-export function emit(record: LogRecord): void {
+export function emit(given: LogRecord): void {
+    const fields = Object.entries(given.fields).map(([name, value]) => [name, withoutPassword(value)]);
+    const record: LogRecord = {
+        ...given,
+        message: hidePasswords(given.message),
+        fields: Object.fromEntries(fields),
+    };
     if (listener !== undefined) {
         listener(record);
         return;
