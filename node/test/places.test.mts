@@ -10,7 +10,7 @@ import Redlock, { Redlock as Sesame } from "fencelock/redlock";
 import Redlock4 from "fencelock/redlock4";
 import { type Command, Redis, type RedisOptions } from "ioredis";
 import { createClient } from "redis";
-import { eventually, LONG_TTL, LONG_WAIT, PATIENT, run, serve, server, startServer } from "./server.mjs";
+import { eventually, LONG_TTL, LONG_WAIT, PATIENT, run, type Server, serve, server, startServer } from "./server.mjs";
 
 serve();
 setLog(() => undefined);
@@ -351,29 +351,72 @@ test("a waiter gets no lock if its client has selected a database meanwhile", as
     }
 });
 
-test("the clients of former databases are closed", async (t) => {
+/** Counts the fencelock clients that are connected to a server: each subscribes to a channel of its own. */
+async function countClients(own: Server): Promise<number> {
+    return Number((await own.command(`EVAL "return #redis.call('PUBSUB', 'CHANNELS')" 0`)).slice(1));
+}
+
+test("a Redis client for each request leaves few connections, and harms no lock", async (t) => {
     const own = await startServer();
     t.after(own.stop);
-    const { code } = await run(
-        own.url,
-        `import { setTimeout } from "node:timers/promises";
-        import { setFlagsFromString } from "node:v8";
-        import { runInNewContext } from "node:vm";
-        import { Redis } from "ioredis";
-        import Redlock from "fencelock/redlock";
-        setFlagsFromString("--expose-gc");
-        const redis = new Redis(process.env.FENCELOCK_URL);
-        for (let database = 0; database < 16; database++) {
-            await redis.select(database);
-            await new Redlock([redis]).using(["a"], ${LONG_TTL}, async () => undefined);
-        }
-        while (new Set((await redis.client("LIST")).match(/ db=\\d+/g)).size > 6) {
-            runInNewContext("gc")();
-            await setTimeout(10);
-        }
-        redis.disconnect();`,
+    const tenant = (name: string) => open(t, { port: own.port, keyPrefix: `${name}:` });
+    const [first, second, third] = [await tenant("first"), await tenant("second"), await tenant("third")];
+    const expiring = await new Redlock([first]).acquire(["a"], LONG_TTL);
+    const renewed = new Mutex(second, "a", { lockTimeout: LONG_TTL });
+    await renewed.acquire();
+    const reused = new DistributedLock("a", {
+        client: third,
+        ttl: LONG_TTL,
+        timeout: LONG_WAIT,
+    });
+    await reused.acquire();
+    await reused.release();
+    await Promise.all([first, second, third].map((redis) => Promise.all([once(redis, "end"), redis.quit()])));
+    const perClient = (await countClients(own)) / 3;
+    // The clients stay reachable, so that no garbage collection closes anything.
+    const requests: Redis[] = [];
+    for (let request = 0; request < 60; request++) {
+        const redis = await tenant(`tenant-${request}`);
+        requests.push(redis);
+        await new Redlock([redis])
+            .using(["a", "b"].slice(request % 2), LONG_TTL, async () => {
+                // A release that fails must not keep its client connected either.
+                await redis.del("b");
+            })
+            .catch(() => undefined);
+        await redis.quit();
+    }
+    await eventually(async () => (await countClients(own)) <= 20 * perClient, "few clients are left");
+    assert.deepEqual([perClient >= 1, renewed.isAcquired, requests.length], [true, true, 60]);
+    await expiring.release();
+    await reused.acquire();
+    await reused.release();
+    await renewed.release();
+});
+
+test("a client that moves among all databases, and open clients of many tenants, keep their connections", async (t) => {
+    const own = await startServer();
+    t.after(own.stop);
+    const moving = await open(t, { port: own.port });
+    const tenants = await Promise.all(
+        Array.from({ length: 20 }, (_, at) => open(t, { port: own.port, keyPrefix: `${at}:` })),
     );
-    assert.equal(code, 0);
+    const lock = async (redis: Redis) => (await new Redlock([redis]).acquire(["a"], LONG_TTL)).release();
+    const round = async () => {
+        for (let database = 0; database < 16; database++) {
+            await moving.select(database);
+            await lock(moving);
+        }
+        await Promise.all(tenants.map(lock));
+        return moving.pubsub("CHANNELS") as Promise<string[]>;
+    };
+    const before = await round();
+    const after = await round();
+    assert.ok(before.length >= 36);
+    assert.deepEqual(
+        before.filter((channel) => !after.includes(channel)),
+        [],
+    );
 });
 
 test("the check does not connect a lazy client", async () => {
@@ -405,6 +448,44 @@ test("connect and DistributedLock refuse a client that has selected a database",
     const lock = new DistributedLock("selected", { client: nodeRedis, ttl: LONG_TTL });
     await lock.acquire();
     await lock.release();
+});
+
+test("a blocked client gets no lock before it has told its database", async (t) => {
+    const [selected, plain] = [await openNodeRedis(t), await openNodeRedis(t)];
+    const impatient = await open(t, { commandTimeout: 500 });
+    await Promise.all([selected.select(4), impatient.call("SELECT", 4)]);
+    const blocked = [selected.blPop("jobs", 0), plain.blPop("jobs", 0)];
+    impatient.blpop("jobs", 0).catch(() => undefined);
+    const unanswered = { name: "UnavailableError", message: /BLPOP.*URL/ };
+    const [lazy, lazyPlain] = await Promise.all([
+        connect(selected, { lazy: true, ...PATIENT }),
+        connect(plain, { lazy: true, ...PATIENT }),
+        assert.rejects(connect(selected, { connectTimeout: 2000 }), unanswered),
+        assert.rejects(connect(impatient, { connectTimeout: 2000 }), unanswered),
+        assert.rejects(
+            new DistributedLock("blocked", {
+                client: selected,
+                timeout: 0,
+            }).acquire(),
+            unanswered,
+        ),
+    ]);
+    t.after(() => Promise.all([lazy.close(), lazyPlain.close()]));
+    await assert.rejects(lazy.lock("blocked").tryAcquire(), unanswered);
+    const waits = Promise.all([
+        assert.rejects(connect(selected, PATIENT), REFUSED),
+        assert.rejects(lazy.lock("blocked").acquire(), REFUSED),
+        lazyPlain.lock("blocked").using(() => undefined),
+    ]);
+    await server.command(
+        `EVAL "redis.call('RPUSH', 'jobs', 1) redis.call('SELECT', 4) redis.call('RPUSH', 'jobs', 1, 2)" 0`,
+    );
+    await Promise.all([waits, ...blocked]);
+});
+
+test("connect refuses a client that selects a database meanwhile", async (t) => {
+    const redis = await open(t);
+    await Promise.all([assert.rejects(connect(redis, PATIENT), REFUSED), redis.select(4)]);
 });
 
 test("redlock 4 locks whatever the client's own evalsha does", async (t) => {

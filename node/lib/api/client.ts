@@ -1,7 +1,7 @@
 /** `connect` and `Client`: the connection to the server of one URL. */
 
 import { module, native, shareCas } from "#binary";
-import { InvalidArgumentError, unwrap } from "../base/error.js";
+import { InvalidArgumentError, UnavailableError, unwrap } from "../base/error.js";
 import { type Holder, toHolder } from "../base/holder.js";
 // The declarations keep this import, and older module resolution settings of TypeScript can't resolve `#binary`.
 import type { Module } from "../engine/binary.js";
@@ -11,11 +11,12 @@ import { LockHandles } from "../engine/lock-handles.js";
 import { abortableOutcome, outcome, port } from "../engine/port.js";
 import type { HeldParts, InspectionParts, Client as Native } from "../native.js";
 import { isRedisClient, type RedisClient, readRedisClient } from "../redis/clients.js";
-import { refuseSelectedDatabase } from "../redis/databases.js";
+import { DatabaseCheck } from "../redis/databases.js";
 import { refuseParameters } from "../redis/parameters.js";
 import type { Probe } from "../redis/probes.js";
 import { toTarget } from "../redis/target.js";
 import type { Body } from "../scopes/scope.js";
+import type { Usage } from "./idle-clients.js";
 import type { Lease } from "./lease.js";
 import { Lock } from "./lock.js";
 import {
@@ -43,6 +44,9 @@ import { checkJob, Election, Locks, runIfDue, runOnce } from "./recipes.js";
 
 /** The environment variable with the default URL. */
 export const URL_VARIABLE = "FENCELOCK_URL";
+
+/** The default of `connectTimeout`, in ms. */
+const DEFAULT_CONNECT_TIMEOUT = 5000;
 
 /** The options of a drop-in's lock. Times are in ms. @internal */
 export interface DropInOptions extends Pick<LockOptions, "ttl" | "label" | "slots" | "confirmRelease"> {
@@ -81,12 +85,13 @@ export interface Inspection {
  *   variable `FENCELOCK_URL`.
  *   A client of ioredis, iovalkey or node-redis is accepted in place of the URL. Its address, login, TLS
  *   settings, database and key prefix are read once, and its `credentialsProvider` is taken over. Its connection only serves
- *   one check of its database.
+ *   one check of its database. With `lazy`, the first acquire waits for that check if the client does not answer within 2 s.
  * @param options The key prefix, timeouts (ms), TLS settings and a credentials function. They override those of a Redis client.
  * @returns A client for any number of locks. Close it at the end, or use `await using`.
  * @throws {InvalidArgumentError} The URL is missing, or the URL, the Redis client or an option can't be used. That includes a
  *   Redis client that has selected a database which its settings don't show, or whose URL has a parameter of fencelock.
- * @throws {UnavailableError} The server can't be reached, or its certificate is not accepted.
+ * @throws {UnavailableError} The server can't be reached, or its certificate is not accepted. Or the Redis client does not
+ *   answer within `connectTimeout`, for example because it is blocked in `BLPOP`.
  * @throws {DeniedError} The server refuses the password, the user or the client certificate.
  */
 export async function connect(url?: string | RedisClient, options: ConnectOptions = {}): Promise<Client> {
@@ -106,12 +111,18 @@ async function connectLike(redis: RedisClient, options: ConnectOptions): Promise
     refuseParameters(settings.ignored, options);
     const client = Client.lazy(...target);
     const isLazy = options.lazy === true;
+    const check = new DatabaseCheck(redis, isLazy || options.prefix !== undefined ? undefined : client);
     if (!isLazy) {
         await client.open();
     }
     try {
-        await refuseSelectedDatabase(redis, isLazy || options.prefix !== undefined ? undefined : client);
+        await check.wait(isLazy ? 0 : (options.connectTimeout ?? DEFAULT_CONNECT_TIMEOUT));
     } catch (error) {
+        // A lazy client is made for a server that may not be up yet.
+        if (isLazy && error instanceof UnavailableError) {
+            client.databaseCheck = check;
+            return client;
+        }
         await client.close();
         throw error;
     }
@@ -162,8 +173,12 @@ const clientsOfForgottenLeases = new Set<Client>();
  * ```
  */
 export class Client implements AsyncDisposable {
-    readonly #native: Native;
-    readonly #handles: LockHandles;
+    #native: Native;
+    #handles: LockHandles;
+    /** The check that each acquire has to await, if the Redis client did not answer a lazy `connect`. @internal */
+    databaseCheck: DatabaseCheck | undefined;
+    /** Counts the uses of a client that is disconnected when it is idle. @internal */
+    usage: Usage | undefined;
     /** The server's URL, without the password. */
     readonly server: string;
     /** The prefix of every lock's key. @internal */
@@ -199,6 +214,18 @@ export class Client implements AsyncDisposable {
     /** Keeps this client from being garbage-collected before its close. @internal */
     keepUntilClosed(): void {
         clientsOfForgottenLeases.add(this);
+    }
+
+    /** Closes an idle client's connections, and goes on with those of an equal lazy client. Its earlier locks are closed. @internal */
+    restartAs(fresh: Client): void {
+        outcome(this.#native.beginClose(0)).catch(() => undefined);
+        this.#native = fresh.#native;
+        this.#handles = fresh.#handles;
+    }
+
+    /** Runs some work, during which the client is not restarted. @internal */
+    keepConnected<T>(work: () => Promise<T>): Promise<T> {
+        return this.usage ? this.usage.during(work) : work();
     }
 
     /** Connects a lazy client. @internal */
@@ -479,7 +506,7 @@ export class Client implements AsyncDisposable {
         checkText(name, "the name");
         const number = this.#native.beginTokenAction(name, Buffer.from(token), action, time, outage);
         flushRequests();
-        return outcome(number);
+        return this.keepConnected(() => outcome(number));
     }
 
     /** Deletes the key of a probe, and returns whether this client has found it. @internal */
@@ -507,7 +534,7 @@ export class Client implements AsyncDisposable {
         checkNames(names);
         const number = this.#native.beginTokenSetAction(names, tokens, action, time, outage);
         flushRequests();
-        return outcome(number);
+        return this.keepConnected(() => outcome(number));
     }
 
     /**

@@ -15,10 +15,10 @@ import {
     NotHeldError,
 } from "../base/error.js";
 import { setImmediate, setTimeout } from "../base/globals.js";
-import { quoted } from "../base/text.js";
+import { inspectNamed, quoted } from "../base/text.js";
 import { warn } from "../engine/log.js";
 import { isRedisClient, type RedisClient } from "../redis/clients.js";
-import { refuseSelectedDatabase } from "../redis/databases.js";
+import { DatabaseCheck } from "../redis/databases.js";
 import { refuseParameters } from "../redis/parameters.js";
 import { historyLifetime, lastStep, recordAcquire, recordRelease, type Step, visibleLeases } from "../scopes/steps.js";
 import { Client, URL_VARIABLE } from "./client.js";
@@ -34,7 +34,7 @@ const DEFAULT_TTL = 4000;
 
 let hasWarnedOfDefaultUrl = false;
 
-const databaseChecks = new WeakMap<RedisClient, Promise<void> | "passed">();
+const databaseChecks = new WeakMap<RedisClient, DatabaseCheck>();
 
 /**
  * Warns of a lease that is still held after every function that could release it has ended. The lease is held weakly: if its
@@ -128,8 +128,8 @@ export class DistributedLock {
     /** The underlying lock, which the first acquire creates. */
     #lock: Lock | undefined;
     readonly #createLock: () => Lock;
-    /** The Redis client whose settings name the server, if the program has given one. */
-    readonly #redis: RedisClient | undefined;
+    /** The check of the Redis client whose settings name the server, if the program has given one. */
+    readonly #databaseCheck: DatabaseCheck | undefined;
     readonly #timeout: number;
     /** How many calls of `acquire` are pending. */
     #pendingCount = 0;
@@ -166,7 +166,7 @@ export class DistributedLock {
         this.#timeout = timeout;
         const own = isRedisClient(client) ? clientOf(client, refuseParameters) : client;
         const given = own ?? (url === undefined ? undefined : clientFor(url));
-        this.#redis = isRedisClient(client) ? client : undefined;
+        this.#databaseCheck = isRedisClient(client) ? databaseCheckOf(client, own as Client) : undefined;
         // Settings are often loaded after the modules, so the first acquire reads the environment.
         this.#createLock = () => (given ?? clientFor(urlFromEnvironment())).lock(name, { ttl, label });
         // Creating a lock validates the name and the options now, rather than at the first acquire.
@@ -219,12 +219,14 @@ export class DistributedLock {
     async #acquire(step: Step, known: Lease[]): Promise<true> {
         this.#pendingCount += 1;
         try {
-            this.#lock ??= this.#createLock();
-            const check = this.#redis && checkDatabase(this.#redis, this.#lock.client);
+            const check = this.#databaseCheck?.wait(this.#timeout);
             if (check !== undefined) {
                 await check;
             }
-            const lease = await this.#lock.acquire({ timeout: this.#timeout });
+            // The client of a Redis client may have been restarted since the last acquire, which has closed its locks.
+            const lock = this.#lock === undefined || this.#databaseCheck ? this.#createLock() : this.#lock;
+            this.#lock = lock;
+            const lease = await lock.client.keepConnected(() => lock.acquire({ timeout: this.#timeout }));
             if (step.isUnwanted) {
                 lease.release().catch(() => undefined);
                 throw new AcquireCancelledError(
@@ -323,6 +325,11 @@ export class DistributedLock {
         return true;
     }
 
+    /** Formats the lock for `console.log`, without a name that has a password. */
+    [Symbol.for("nodejs.util.inspect.custom")](): unknown {
+        return inspectNamed(this);
+    }
+
     /** Returns the acquire whose lease belongs to the running function. Another function may have acquired it on its behalf. */
     #findOwnStep(): Step | undefined {
         const own = lastStep(this);
@@ -413,18 +420,14 @@ function expireUnlessReleased(lease: Lease): void {
     setTimeout(end, lease.remaining()).unref?.();
 }
 
-/** Checks the database of a Redis client as `connect` does. Returns no promise once that client has passed. */
-function checkDatabase(redis: RedisClient, client: Client): Promise<void> | undefined {
+/** Returns the check of a Redis client's database, which the locks with the same fencelock client share. */
+function databaseCheckOf(redis: RedisClient, client: Client): DatabaseCheck {
     let check = databaseChecks.get(redis);
-    if (check === undefined) {
-        check = refuseSelectedDatabase(redis, client);
+    if (check?.client !== client) {
+        check = new DatabaseCheck(redis, client);
         databaseChecks.set(redis, check);
-        check.then(
-            () => databaseChecks.set(redis, "passed"),
-            () => databaseChecks.delete(redis),
-        );
     }
-    return check === "passed" ? undefined : check;
+    return check;
 }
 
 function urlFromEnvironment(): string {

@@ -3,6 +3,7 @@
 import { LockLostError, type LossReason } from "../base/error.js";
 import { quoted } from "../base/text.js";
 import { port, unwatch } from "../engine/port.js";
+import type { Usage } from "./idle-clients.js";
 import type { Lock } from "./lock.js";
 
 /** The parts of a lease that outlast its object. @internal */
@@ -14,6 +15,8 @@ export interface Remains {
     controller: AbortController | undefined;
     /** A watched lease without renewal, until its loss. The engine reports no expiry of a lease that it has forgotten. */
     kept: object | undefined;
+    /** The count that keeps the lease's client connected, until the release. */
+    usage: Usage | undefined;
 }
 
 /** Has each lease until its release. @internal */
@@ -22,6 +25,7 @@ export const collected = new FinalizationRegistry((remains: Remains) => {
     const reason = port.lostReason(number);
     if (reason) {
         reportLossOfForgotten(remains, reason as LossReason);
+        remains.usage?.end();
     } else if (lock.isRenewed) {
         lock.client.keepUntilClosed();
     }

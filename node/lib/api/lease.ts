@@ -82,8 +82,15 @@ export class Lease implements AsyncDisposable {
         this.name = lock.name;
         this.fence = fence;
         this.waited = waited;
-        this.#remains = { number, lock, controller: undefined, kept: undefined };
+        this.#remains = {
+            number,
+            lock,
+            controller: undefined,
+            kept: undefined,
+            usage: lock.client.usage,
+        };
         collected.register(this, this.#remains, this);
+        lock.client.usage?.begin();
         if (lossChannel?.hasSubscribers) {
             this.#mustPublishLoss = true;
             this.#watchForLoss();
@@ -339,6 +346,9 @@ export class Lease implements AsyncDisposable {
         const lost = this.lostReason() === null ? null : this.#errorIfNotHeld();
         const released = outcome<void>(port.beginRelease(this.#number, limit), () => this.markReleased());
         flushIfEnding();
+        if (this.#remains.usage !== undefined) {
+            released.catch(() => this.endUse());
+        }
         if (lost === null) {
             return this.#mustPublishLoss ? this.#publishLossOfRelease(released) : released;
         }
@@ -369,8 +379,15 @@ export class Lease implements AsyncDisposable {
         }
     }
 
+    /** Lets the lease's client count as idle. A release that has failed ends the use, too. @internal */
+    endUse(): void {
+        this.#remains.usage?.end();
+        this.#remains.usage = undefined;
+    }
+
     /** Marks the lease as released. The engine may then reuse the lease's number. @internal */
     markReleased(): void {
+        this.endUse();
         this.#isReleased = true;
         collected.unregister(this);
         unwatch(this.#number);

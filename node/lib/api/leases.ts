@@ -248,6 +248,9 @@ export class LeaseSet {
         try {
             await outcome(number, () => this.#markReleased());
         } catch (error) {
+            for (const lease of this.members) {
+                lease.endUse();
+            }
             for (const [lease, reason] of this.losses()) {
                 lease.publishLossInSet(reason);
             }

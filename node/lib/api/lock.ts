@@ -3,7 +3,7 @@
 import { native } from "#binary";
 import { reasonOf } from "../base/abort.js";
 import { InvalidArgumentError, unwrap } from "../base/error.js";
-import { quoted } from "../base/text.js";
+import { inspectNamed, quoted } from "../base/text.js";
 import { abortableOutcome, numbers, outcome, port } from "../engine/port.js";
 import type { Lock as Native } from "../native.js";
 import { letCallersAwait } from "../scopes/async-stack.js";
@@ -22,6 +22,9 @@ import {
     type TryAcquireOptions,
     unrunWorkError,
 } from "./options.js";
+
+/** After how many ms of an outage a wait without a timeout fails. @internal */
+export const OUTAGE_LIMIT_MS = 30_000;
 
 /** A lease that the engine has delivered, and that its caller has not accepted yet. */
 interface Grant {
@@ -199,12 +202,21 @@ export class Lock {
 
     /** @param checked The wait, if it has to be checked for a deadlock while it lasts. */
     #waitInQueue(timeout?: number, signal?: AbortSignal, checked?: Wait): Promise<Lease> {
+        const check = this.client.databaseCheck?.wait(timeout ?? this.#outageLimit(), signal);
+        if (check !== undefined) {
+            return check.then(() => this.#waitInQueue(timeout, signal, checked));
+        }
         const lease = this.#takeLingering();
         if (lease) {
             return Promise.resolve(lease);
         }
         const number = this.#native.beginAcquire(timeout, this.#nameForHandle);
         return this.#awaitGrant(number, signal, checked) as Promise<Lease>;
+    }
+
+    /** Returns for how many ms a wait without a timeout outlasts an outage. */
+    #outageLimit(): number {
+        return this.#options.outlastOutage ? Number.POSITIVE_INFINITY : OUTAGE_LIMIT_MS;
     }
 
     /** Acquires a lock that the body of some `using` holds. Most such callers are unrelated to that body, and wait as usual. */
@@ -266,6 +278,10 @@ export class Lock {
     }
 
     #attemptOnce(within?: number, signal?: AbortSignal): Promise<Lease | null> {
+        const check = this.client.databaseCheck?.wait(within, signal);
+        if (check !== undefined) {
+            return check.then(() => this.#attemptOnce(within, signal));
+        }
         return this.#awaitGrant(this.#native.beginTryAcquire(within, this.#nameForHandle), signal);
     }
 
@@ -315,8 +331,8 @@ export class Lock {
      * @param body The function to run under the lock.
      * @returns The function's result.
      * @throws {LockLostError} The lease was lost.
-     * @throws {InvalidArgumentError} The function is a generator, or returns one, or returns an array of promises that it has not
-     *   awaited. Their work would run after the release.
+     * @throws {InvalidArgumentError} The function is a generator, or returns a generator, an unfinished stream, a `Response` with
+     *   such a stream, or an array of promises that it has not awaited. Their work would run after the release.
      * @throws The errors of {@link acquire} and of the function.
      */
     using<T>(options: AcquireOptions, body: Body<T>): Promise<T>;
@@ -342,5 +358,10 @@ export class Lock {
     /** Runs the body of a `using`, and releases the lock. @internal */
     run<T>(lease: Lease, body: Body<T>): Promise<T> {
         return runBody(lease, body);
+    }
+
+    /** Formats the lock for `console.log`, without a name that has a password. */
+    [Symbol.for("nodejs.util.inspect.custom")](): unknown {
+        return inspectNamed(this);
     }
 }

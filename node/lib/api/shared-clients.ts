@@ -1,9 +1,10 @@
 /** Shared clients for locks that are given a URL or a Redis client: one per server and login, which connects at the first acquire. */
 
 import type { CredentialsFunction } from "../engine/credentials.js";
-import { type RedisClient, readRedisClient, summarizeSettings } from "../redis/clients.js";
+import { isConnected, type RedisClient, readRedisClient, summarizeSettings } from "../redis/clients.js";
 import { toTarget } from "../redis/target.js";
 import { Client } from "./client.js";
+import { Usage } from "./idle-clients.js";
 import { type ConnectOptions, checkText } from "./options.js";
 
 /** The result of reading a Redis client's settings. */
@@ -14,42 +15,50 @@ interface Reading {
     readonly client: Client;
 }
 
-/** How many clients outlast their Redis clients, for programs that make a Redis client for each request. */
-const MAX_RECENT_CLIENTS = 4;
-
+/** The clients of URLs, which last as long as the process. */
+const urlClients = new Map<string, Client>();
 const fixedLoginClients = new Map<string, WeakRef<Client>>();
-/** Keeps the clients of URLs, which last as long as their map. Any other client closes once it is unused, and not recent. */
-const permanentClients = new WeakMap<WeakRef<Client>, Client>();
-const recentClients: Client[] = [];
-const collected = new FinalizationRegistry((key: string) => {
-    if (fixedLoginClients.get(key)?.deref() === undefined) {
-        fixedLoginClients.delete(key);
+const collected = new FinalizationRegistry(([clients, key]: [Map<string, WeakRef<Client>>, string]) => {
+    if (clients.get(key)?.deref() === undefined) {
+        clients.delete(key);
     }
 });
 /** The clients that have a credentials function. A key can't tell functions apart, so each has its own map. */
 const clientsByCredentials = new WeakMap<CredentialsFunction, Map<string, WeakRef<Client>>>();
 /** Programs create a lock for each request, so a Redis client's settings are only read again when their summary changes. */
 const clientsByRedisClient = new WeakMap<RedisClient, Reading>();
+/** The Redis client whose settings have last led to each client. */
+const owners = new WeakMap<Client, WeakRef<RedisClient>>();
 
-/** Returns the shared client for this URL and these options. @internal */
-export function clientFor(url: string, options?: ConnectOptions, isPermanent = true): Client {
+/** Returns the shared client for this URL. @internal */
+export function clientFor(url: string): Client {
     checkText(url, "the URL");
-    const key = options === undefined ? url : `${url} ${JSON.stringify(options)}`;
-    const clients = clientsWith(options?.credentials);
-    let entry = clients.get(key);
-    let client = entry?.deref();
-    if (entry === undefined || client === undefined) {
-        client = Client.lazy(url, options ?? {});
-        entry = new WeakRef(client);
-        clients.set(key, entry);
-        collected.register(client, key);
-    }
-    if (isPermanent || clients !== fixedLoginClients) {
-        permanentClients.set(entry, client);
-    } else if (!recentClients.includes(client) && recentClients.push(client) > MAX_RECENT_CLIENTS) {
-        recentClients.shift();
-    }
+    const client = urlClients.get(url) ?? Client.lazy(url, {});
+    urlClients.set(url, client);
     return client;
+}
+
+/** Returns the shared client for the settings of a Redis client. */
+function clientWith(url: string, options: ConnectOptions): Client {
+    const key = `${url} ${JSON.stringify(options)}`;
+    const clients = clientsWith(options.credentials);
+    const known = clients.get(key)?.deref();
+    if (known !== undefined) {
+        return known;
+    }
+    const client = Client.lazy(url, options);
+    client.usage = new Usage(
+        () => hasOpenOwner(client),
+        () => client.restartAs(Client.lazy(url, options)),
+    );
+    clients.set(key, new WeakRef(client));
+    collected.register(client, [clients, key]);
+    return client;
+}
+
+function hasOpenOwner(client: Client): boolean {
+    const owner = owners.get(client)?.deref();
+    return owner !== undefined && clientsByRedisClient.get(owner)?.client === client && isConnected(owner);
 }
 
 function clientsWith(credentials: CredentialsFunction | undefined): Map<string, WeakRef<Client>> {
@@ -77,8 +86,14 @@ export function clientOf(given: RedisClient, onIgnored: (names: string[]) => voi
     }
     const settings = readRedisClient(given);
     onIgnored(settings.ignored);
-    const client = clientFor(...toTarget({ ...settings, db: database ?? settings.db }, {}), false);
-    clientsByRedisClient.set(given, { summary, database, ignored: settings.ignored, client });
+    const client = clientWith(...toTarget({ ...settings, db: database ?? settings.db }, {}));
+    owners.set(client, new WeakRef(given));
+    clientsByRedisClient.set(given, {
+        summary,
+        database,
+        ignored: settings.ignored,
+        client,
+    });
     return client;
 }
 

@@ -37,3 +37,14 @@ function addSharedListener(signal: AbortSignal): SharedListener {
     signal.addEventListener("abort", dispatch, { once: true });
     return listener;
 }
+
+/** Waits for some work, unless the signal aborts first. The work goes on in that case. @internal */
+export function untilAborted(work: Promise<void>, signal: AbortSignal | undefined): Promise<void> {
+    if (signal === undefined) {
+        return work;
+    }
+    return new Promise((resolve, reject) => {
+        const removeListener = onAbort(signal, () => reject(reasonOf(signal)));
+        work.then(resolve, reject).finally(removeListener);
+    });
+}

@@ -1,6 +1,7 @@
 /** Finds the fencelock client for what a program passes to a drop-in: a real client, or a test double. */
 
 import { type Client, URL_VARIABLE } from "../api/client.js";
+import { OUTAGE_LIMIT_MS } from "../api/lock.js";
 import { clientFor, clientOf } from "../api/shared-clients.js";
 import { asForeignError, InvalidArgumentError, isOfFullServer } from "../base/error.js";
 import { isKnownRedisClient, isRedisClient, type RedisClient } from "../redis/clients.js";
@@ -9,9 +10,6 @@ import { sessionOf } from "../redis/sessions.js";
 
 /** A client of ioredis, iovalkey or node-redis, or one of fencelock. */
 export type AnyClient = RedisClient | Client;
-
-/** For how many ms a call is retried during an outage: as long as an acquire without a timeout. */
-const OUTAGE_RETRY_MS = 30_000;
 
 /**
  * Returns for how many ms a call is retried during an outage. This mirrors the Redis client, which queues its commands while it
@@ -26,7 +24,7 @@ export function outageOf(given: AnyClient): number {
         options?.enableOfflineQueue === false ||
         options?.enable_offline_queue === false ||
         options?.disableOfflineQueue === true;
-    return isRedisClient(client) && !failsAtOnce ? OUTAGE_RETRY_MS : 0;
+    return isRedisClient(client) && !failsAtOnce ? OUTAGE_LIMIT_MS : 0;
 }
 
 /** How many levels of a wrapper's fields are searched for its client. */

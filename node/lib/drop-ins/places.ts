@@ -9,7 +9,7 @@
 
 import type { Client } from "../api/client.js";
 import type { Lease } from "../api/lease.js";
-import { onAbort, reasonOf } from "../base/abort.js";
+import { untilAborted } from "../base/abort.js";
 import { DeniedError, InvalidArgumentError, UnavailableError } from "../base/error.js";
 import { quoted } from "../base/text.js";
 import { isKnownRedisClient, type RedisClient, readRedisClient, type UntypedFields } from "../redis/clients.js";
@@ -88,7 +88,11 @@ export function checkPlace(wanted: Wanted): Promise<void> | undefined {
  * @throws The errors of {@link checkPlace} and of the acquire.
  * @internal
  */
-export async function acquireInPlace(wanted: Wanted, acquire: () => Promise<Lease[]>): Promise<Lease[]> {
+export function acquireInPlace(wanted: Wanted, acquire: () => Promise<Lease[]>): Promise<Lease[]> {
+    return wanted.client.keepConnected(() => checkAndAcquire(wanted, acquire));
+}
+
+async function checkAndAcquire(wanted: Wanted, acquire: () => Promise<Lease[]>): Promise<Lease[]> {
     const check = describeCheck(wanted);
     if (check === undefined) {
         return await acquire();
@@ -155,7 +159,7 @@ function checkIfDue(check: Check): Promise<void> | undefined {
         running = { client, socket: redis.stream, result };
         place.running = running;
     }
-    return signal === undefined ? running.result : untilAborted(running.result, signal);
+    return untilAborted(running.result, signal);
 }
 
 function hasSelected({ place, database }: Check): boolean {
@@ -231,7 +235,7 @@ async function writeProbes(check: Check, wrapped: string | undefined): Promise<P
 /** Accepts a client that can't be checked by a probe, unless the server or a `SELECT` speaks against its settings. */
 async function compareDatabases(check: Check): Promise<void> {
     const { redis, database } = check;
-    const reported = database === undefined ? await askForDatabase(redis) : undefined;
+    const reported = database === undefined ? await askForDatabase(redis).catch(() => undefined) : undefined;
     if (reported === undefined ? hasSelected(check) : reported !== Number(readRedisClient(redis).db ?? 0)) {
         throw refusal(check, `has selected a database that its settings don't name; ${databaseAdvice(reported)}`);
     }
@@ -244,11 +248,4 @@ function refusal({ name }: Check, what: string): InvalidArgumentError {
 function retryableError({ name }: Check, what: string): UnavailableError {
     const message = `lock ${quoted(name)}: the Redis client ${what}; try again`;
     return new UnavailableError(message, { lock: name, retryable: true });
-}
-
-function untilAborted(work: Promise<void>, signal: AbortSignal): Promise<void> {
-    return new Promise((resolve, reject) => {
-        const removeListener = onAbort(signal, () => reject(reasonOf(signal)));
-        work.then(resolve, reject).finally(removeListener);
-    });
 }

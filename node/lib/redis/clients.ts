@@ -114,6 +114,15 @@ export function kindOf(value: unknown): ClientKind | undefined {
     return "masters" in client ? "node-redis-cluster" : undefined;
 }
 
+/** Whether a client has a connection. It is false for a proxy that was revoked. @internal */
+export function isConnected(client: RedisClient & UntypedFields): boolean {
+    try {
+        return client.status === "ready" || client.isOpen === true || client.connected === true;
+    } catch {
+        return false;
+    }
+}
+
 /** Returns the database that `select()` has chosen; `undefined` for a client that does not expose it. @internal */
 export function selectedDatabase(client: RedisClient & UntypedFields): number | string | undefined {
     // While ioredis reconnects, only the previous connection has the selected database.

@@ -1,46 +1,129 @@
 /** Refuses a Redis client for fencelock's own API if it has selected a database that its settings don't show. */
 
 import type { Client } from "../api/client.js";
+import { untilAborted } from "../base/abort.js";
+import { DeniedError, InvalidArgumentError, UnavailableError } from "../base/error.js";
 import { clearTimeout, setImmediate, setTimeout } from "../base/globals.js";
 import { type RedisClient, readRedisClient, refuseClient, type UntypedFields } from "./clients.js";
-import { askForDatabase, probeBeside, writeProbe } from "./probes.js";
+import { askForDatabase, isServerError, probeBeside, writeProbe } from "./probes.js";
 
-/** For how many ms the check waits for a reply. The own API needs only the client's settings, so a blocked client is no mistake. */
-const REPLY_TIMEOUT_MS = 2000;
+/** The least time in ms that a Redis client gets for its answer, however short the caller's timeout is. */
+const MIN_WAIT_MS = 2000;
+/** The longest delay of a timer, in ms. */
+const MAX_WAIT_MS = 2 ** 31 - 1;
+/** After how many ms a client is asked again that has failed the command itself, as it does without an offline queue. */
+const ASK_AGAIN_MS = 100;
 
 /** Returns the advice for a client that has left the database of its settings. @internal */
 export function databaseAdvice(database: number | string = "N"): string {
     return `put the database in its URL instead of selecting it: redis://host:6379/${database}`;
 }
 
-/**
- * @param client A client with the Redis client's settings and prefix, which looks for a probe if the server names no database.
- * @throws {InvalidArgumentError} The Redis client uses another database than its settings say.
- * @internal
- */
-export async function refuseSelectedDatabase(redis: RedisClient & UntypedFields, client?: Client): Promise<void> {
-    // A client without a connection has selected nothing.
-    if (redis.isOpen === false || ["wait", "reconnecting"].includes(redis.status)) {
-        return;
+/** Compares the database of a Redis client's connection with that of the fencelock client that was made from its settings. @internal */
+export class DatabaseCheck {
+    readonly #redis: RedisClient & UntypedFields;
+    /** The database of the fencelock client. A later `select()` of ioredis changes the settings, but not that client. */
+    readonly #named: number;
+    /** The comparison that the waiting callers share. */
+    #running: Promise<void> | undefined;
+    #waitingCount = 0;
+    #hasPassed = false;
+
+    /**
+     * Create the check in the same turn of the event loop as the fencelock client.
+     *
+     * @param client Looks for a probe if the server names no database. It needs the Redis client's prefix.
+     */
+    constructor(
+        redis: RedisClient,
+        readonly client: Client | undefined,
+    ) {
+        this.#redis = redis;
+        this.#named = Number(readRedisClient(redis).db ?? 0);
     }
-    const named = Number(readRedisClient(redis).db ?? 0);
-    const reported = await inTime(askForDatabase(redis));
-    if (typeof reported === "number" && reported !== named) {
-        refuseClient(`has selected database ${reported}, but its settings name ${named}`, databaseAdvice(reported));
+
+    /**
+     * Waits for the check, for `timeout` ms at most. Returns no promise once it has passed.
+     *
+     * @throws {InvalidArgumentError} The Redis client uses another database than its settings say.
+     * @throws {UnavailableError} The Redis client has not answered in time.
+     */
+    wait(timeout = 0, signal?: AbortSignal): Promise<void> | undefined {
+        return this.#hasPassed ? undefined : this.#wait(Math.min(Math.max(timeout, MIN_WAIT_MS), MAX_WAIT_MS), signal);
     }
-    if (reported === undefined && client !== undefined) {
-        const probe = probeBeside("connect");
-        const isWritten = String(await inTime(writeProbe(redis, probe).catch(() => undefined))) === probe.token;
-        if (isWritten && !(await client.deleteProbe(probe).catch(() => true))) {
+
+    async #wait(limit: number, signal: AbortSignal | undefined): Promise<void> {
+        let timer: NodeJS.Timeout | undefined;
+        const overdue = new Promise<never>((_, reject) => {
+            // After a stall of the event loop, timers run before replies that have arrived are read.
+            timer = setTimeout(() => setImmediate(() => reject(unansweredError(limit))), limit);
+        });
+        this.#waitingCount += 1;
+        this.#running ??= this.#compareOnceAnswered();
+        try {
+            await untilAborted(Promise.race([this.#running, overdue]), signal);
+            this.#hasPassed = true;
+        } finally {
+            clearTimeout(timer);
+            // The next caller asks anew, as ioredis may drop the commands of a broken connection without an error.
+            if (--this.#waitingCount === 0) {
+                this.#running = undefined;
+            }
+        }
+    }
+
+    async #compareOnceAnswered(): Promise<void> {
+        do {
+            try {
+                return await this.#compare();
+            } catch (error) {
+                if (error instanceof InvalidArgumentError) {
+                    throw error;
+                }
+            }
+            await new Promise((resume) => setTimeout(resume, ASK_AGAIN_MS));
+        } while (this.#waitingCount > 0);
+    }
+
+    async #compare(): Promise<void> {
+        const redis = this.#redis;
+        const { client } = this;
+        const reported = needsNoQuestion(redis) ? Number(readRedisClient(redis).db ?? 0) : await askForDatabase(redis);
+        if (reported !== undefined && reported !== this.#named) {
+            refuseClient(
+                `has selected database ${reported}, but its settings name ${this.#named}`,
+                databaseAdvice(reported),
+            );
+        }
+        if (reported === undefined && client !== undefined && !(await findsProbe(redis, client))) {
             refuseClient(`does not write its keys to ${client.server}, which its settings name`, databaseAdvice());
         }
     }
 }
 
-function inTime<T>(reply: Promise<T>): Promise<T | "overdue"> {
-    return new Promise((resolve, reject) => {
-        // After a stall of the event loop, timers run before replies that have arrived are read.
-        const timer = setTimeout(() => setImmediate(resolve, "overdue"), REPLY_TIMEOUT_MS);
-        reply.then(resolve, reject).finally(() => clearTimeout(timer));
-    });
+/** Whether a client's settings are all that counts: it has no connection and no waiting command, or can only subscribe. */
+function needsNoQuestion(redis: UntypedFields): boolean {
+    const isIdle = ["wait", "reconnecting", "end"].includes(redis.status) && !redis.offlineQueue?.length;
+    return isIdle || redis.isOpen === false || redis.closing === true || Boolean(redis.condition?.subscriber);
+}
+
+/** Whether fencelock finds a key that the Redis client has written. It is also true for a mock, and if an ACL forbids the key. */
+async function findsProbe(redis: RedisClient, client: Client): Promise<boolean> {
+    const probe = probeBeside("connect");
+    try {
+        return String(await writeProbe(redis, probe)) !== probe.token || (await client.deleteProbe(probe));
+    } catch (error) {
+        if (isServerError(error) || error instanceof DeniedError) {
+            return true;
+        }
+        throw error;
+    }
+}
+
+function unansweredError(limit: number): UnavailableError {
+    return new UnavailableError(
+        `the Redis client has not told its database within ${limit} ms, as it is disconnected, or blocked by a command such ` +
+            "as BLPOP; try again, or give fencelock the server's URL instead",
+        { retryable: true },
+    );
 }

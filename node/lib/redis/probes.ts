@@ -69,7 +69,23 @@ export async function writeProbe(given: RedisClient, { key, token }: Probe, data
     }
 }
 
-/** Asks the server which database the client's connection has selected; `undefined` if there is no answer. @internal */
+/** Whether an error of a Redis client is the server's reply, rather than a timeout or a broken connection. @internal */
+export function isServerError(error: unknown): boolean {
+    // node-redis derives several classes from its `ErrorReply`, and gives none of them a `name`.
+    for (let type = Object(error).constructor; type; type = Object.getPrototypeOf(type)) {
+        if (type.name === "ErrorReply") {
+            return true;
+        }
+    }
+    return Object(error).name === "ReplyError";
+}
+
+/**
+ * Asks the server which database the client's connection has selected; `undefined` if the server does not tell.
+ *
+ * @throws The client's error, if it has got no reply.
+ * @internal
+ */
 export async function askForDatabase(client: RedisClient & UntypedFields): Promise<number | undefined> {
     const kind = kindOf(client);
     // A lazy client has selected nothing, and must not be connected.
@@ -81,8 +97,11 @@ export async function askForDatabase(client: RedisClient & UntypedFields): Promi
             kind === "ioredis" ? client.call("CLIENT", "INFO") : modernOf(client).sendCommand(["CLIENT", "INFO"]);
         const found = /\bdb=(\d+)/.exec(String(await info));
         return found ? Number(found[1]) : undefined;
-    } catch {
-        return undefined;
+    } catch (error) {
+        if (isServerError(error)) {
+            return undefined;
+        }
+        throw error;
     }
 }
 
