@@ -65,7 +65,7 @@ public class ClientOptions private constructor(
      * throw an [UnavailableException] that names only the exception's class, as a message may contain a password.
      */
     public fun credentials(function: Callable<Credentials>): ClientOptions =
-        withCredentials(CredentialsFunction(function, function))
+        withCredentials(CredentialsFunction(function, read = function))
 
     /** As the other `credentials`, with a function that may suspend. */
     @JvmSynthetic

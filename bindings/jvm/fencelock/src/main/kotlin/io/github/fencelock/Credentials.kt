@@ -16,8 +16,15 @@ public class Credentials(
     override fun toString(): String = "Credentials(${user.orEmpty()})"
 }
 
-/** A function that returns credentials. Two are equal if they have the same source, and may then share a client. */
-internal class CredentialsFunction(private val source: Any, private val read: Callable<Credentials>) {
+/**
+ * A function that returns credentials. Two are equal if they ask the same source with equal arguments, and may then
+ * share a client.
+ */
+internal class CredentialsFunction(
+    private val source: Any,
+    private val arguments: List<String?> = emptyList(),
+    private val read: Callable<Credentials>,
+) {
     /** A native thread has no class loader of the application, which the function may need to find its services. */
     private val loader = Thread.currentThread().contextClassLoader
 
@@ -36,7 +43,8 @@ internal class CredentialsFunction(private val source: Any, private val read: Ca
         }
     }
 
-    override fun equals(other: Any?): Boolean = other is CredentialsFunction && other.source === source
+    override fun equals(other: Any?): Boolean =
+        other is CredentialsFunction && other.source === source && other.arguments == arguments
 
     override fun hashCode(): Int = System.identityHashCode(source)
 }

@@ -27,12 +27,12 @@ internal fun jedisCredentials(provider: Supplier<*>) = CredentialsFunction(provi
 
 internal fun lettuceCredentials(provider: Any) = CredentialsFunction(provider) { resolve(provider) }
 
-/** Uses the provider that a `RedisCredentialsProviderFactory` makes for the connection factory `owner`. */
-internal fun springCredentials(owner: Any, providers: Any, config: Any): CredentialsFunction {
+/** Uses the provider that a `RedisCredentialsProviderFactory` makes for a configuration with this login. */
+internal fun springCredentials(providers: Any, config: Any, login: Login): CredentialsFunction {
     val provider = lazy<Any?> {
         (providers as RedisCredentialsProviderFactory).createCredentialsProvider(config as RedisConfiguration)
     }
-    return CredentialsFunction(owner) { resolve(checkNotNull(provider.value)) }
+    return CredentialsFunction(providers, listOf(login.user, login.password)) { resolve(checkNotNull(provider.value)) }
 }
 
 /** Asks a resolver about the first server. As in Redisson, the configured password applies if it returns none. */

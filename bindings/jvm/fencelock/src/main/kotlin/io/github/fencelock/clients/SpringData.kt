@@ -72,7 +72,9 @@ private fun providedLogin(factory: Any, config: Any, hasSentinels: Boolean): Log
     // The default method returns the Sentinels' login from the configuration.
     val isOverridden = providers.javaClass.methods.any { it.name == SENTINEL_PROVIDER && !it.isDefault }
     if (hasSentinels && isOverridden) refuseSentinelProvider()
-    return Login(null, null, springCredentials(factory, providers, config))
+    // A provider of tokens may read the configured user, even without a password.
+    val configured = Login(config.call("getUsername") as String?, loginOf(config, "get").password)
+    return Login(null, null, springCredentials(providers, config, configured))
 }
 
 /** Reads a login. Spring sends no user without a password. */

@@ -141,7 +141,10 @@ class CredentialsTest {
           }
         }).build();
     var factory = new LettuceConnectionFactory(new RedisStandaloneConfiguration(HOST, server.port), config);
-    assertThat(Fencelock.shared(factory)).isSameAs(Fencelock.shared(factory));
+    var settings = new RedisStandaloneConfiguration(HOST, server.port);
+    assertThat(Fencelock.shared(new LettuceConnectionFactory(settings, config))).isSameAs(Fencelock.shared(factory));
+    settings.setPassword("another login");
+    assertThat(Fencelock.shared(new LettuceConnectionFactory(settings, config))).isNotSameAs(Fencelock.shared(factory));
     survivesARotation(factory);
   }
 
