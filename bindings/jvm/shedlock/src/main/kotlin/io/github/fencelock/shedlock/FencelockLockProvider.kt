@@ -179,8 +179,8 @@ public class FencelockLockProvider private constructor(
         val name = configuration.name
         val renewedTtl = minOf(ttl ?: MAX_RENEWED_TTL, maxOf(MIN_TTL, configuration.lockAtMostFor))
         val keyName = prefix + name
-        val lock = client.lock(keyName).group(groupOf(name)).run {
-            if (ttl == null) expireAfter(longestHold(configuration)) else ttl(renewedTtl).forDropIn()
+        val lock = client.lock(keyName).group(groupOf(name)).forDropIn().run {
+            if (ttl == null) expireAfter(longestHold(configuration)) else ttl(renewedTtl)
         }
         var lease: Lease? = null
         var registration: AutoCloseable? = null
@@ -221,7 +221,7 @@ public class FencelockLockProvider private constructor(
     /** Sets the guard lock that blocks the job for this time, even after a crash. Returns false if it is taken. */
     private fun acquireGuard(key: String, least: Duration): Boolean {
         if (least <= Duration.ZERO) return true
-        val guard = client.lock(guardKeyOf(key)).group(AUX_GROUP).expireAfter(least)
+        val guard = client.lock(guardKeyOf(key)).group(AUX_GROUP).forDropIn().expireAfter(least)
         return guard.tryAcquireBlocking().map(Lease::abandon).isPresent
     }
 
