@@ -246,6 +246,8 @@ public class Lease internal constructor(
 
     override fun toString(): String = "Lease(${printable(name)}, fence $fence)"
 
+    internal fun isOf(lock: Lock): Boolean = lock.client === client && lock.name == name
+
     /** Returns the lease of the next lock that was acquired together with this one. */
     internal fun next(name: String): Lease {
         val (next, fence) = LongArray(1) to LongArray(1)

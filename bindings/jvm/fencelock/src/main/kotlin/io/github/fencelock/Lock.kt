@@ -132,6 +132,10 @@ public class Lock private constructor(
      * [WouldDeadlockException]. A wait without a timeout throws an [AcquireTimeoutException] after 20 s, if it is
      * inside a transaction or if a transaction of this process keeps the lock.
      *
+     * In an `afterCommit` hook or a transactional listener, an acquire throws Spring's
+     * `IllegalTransactionStateException` unless it is inside a new transaction, as Spring commits a write there only
+     * after the last hook, or never.
+     *
      * fencelock sees the transactions of the calling thread, and no reactive ones.
      */
     public fun untilCommit(keep: Boolean): Lock = with { copy(untilCommit = keep) }
@@ -330,22 +334,29 @@ public class Lock private constructor(
     internal fun awaitUninterruptibly(timeout: Long): Lease =
         borrowOr(timeout) { limit -> awaitAccepted(beginAcquire(limit, mayBlock())) { it.join() } }
 
-    internal fun awaitBlocking(timeout: Long): Lease {
+    /** As [acquireBlocking], for work that will run in these transactions only. The Spring starter calls it. */
+    @JvmName("acquireIn")
+    @Throws(InterruptedException::class)
+    internal fun acquireIn(bound: List<SpringTransaction>, timeout: Duration?): Lease =
+        awaitBlocking(if (timeout == null) FOREVER else millis(timeout), bound)
+
+    internal fun awaitBlocking(timeout: Long, bound: List<SpringTransaction> = boundTransactions()): Lease {
         if (Thread.interrupted()) throw InterruptedException()
-        return borrowOr(timeout) { requestBlocking(it) }
+        return borrowOr(timeout, bound) { requestBlocking(it) }
     }
 
     /** Acquires the lock from the server, whatever a transaction keeps. */
     internal fun requestBlocking(timeout: Long): Lease = awaitAccepted(beginAcquire(timeout, mayBlock())) { it.get() }
 
     /** Returns a lease that a transaction of this thread keeps, or else calls `request` with the timeout to use. */
-    private inline fun borrowOr(timeout: Long, request: (Long) -> Lease): Lease {
-        val inside = beginInTransactions(timeout) ?: return request(timeout)
+    private inline fun borrowOr(
+        timeout: Long,
+        bound: List<SpringTransaction> = boundTransactions(),
+        request: (Long) -> Lease,
+    ): Lease {
+        val inside = beginInTransactions(listOf(this), timeout, bound) ?: return request(timeout)
         return inside.lent.single() ?: inside.givingBackOnFailure { request(inside.timeout) }
     }
-
-    private fun beginInTransactions(timeout: Long): TransactionAcquire? =
-        transactionsAround().ifEmpty { return null }.let { TransactionAcquire(it, listOf(this), timeout) }
 
     /** Asks the core what an acquire inside the transactions with these numbers has to do. */
     internal fun prepareAcquire(transactions: List<Long>): AcquirePlan = try {
@@ -394,8 +405,8 @@ public class Lock private constructor(
 
     private fun acquireAsFuture(timeout: Long): CompletableFuture<Lease> {
         val inside = try {
-            beginInTransactions(timeout)
-        } catch (refused: FencelockException) {
+            beginInTransactions(listOf(this), timeout)
+        } catch (refused: RuntimeException) {
             return CompletableFuture.failedFuture(refused)
         }
         inside?.lent?.single()?.let { return CompletableFuture.completedFuture(it) }

@@ -69,9 +69,7 @@ public class Locks internal constructor(given: List<Lock>) {
 
     /** Takes the leases that this thread's transactions keep, and acquires the other locks as a set by `request`. */
     private inline fun borrowOr(timeout: Long, request: (Lock, Long) -> Lease): Leases {
-        val around = transactionsAround()
-        if (around.isEmpty()) return Leases(collectLeases(request(first, timeout)))
-        val inside = TransactionAcquire(around, locks, timeout)
+        val inside = beginInTransactions(locks, timeout) ?: return Leases(collectLeases(request(first, timeout)))
         val missing = locks.filterIndexed { index, _ -> inside.lent[index] == null }
         if (missing.isEmpty()) return Leases(inside.lent.filterNotNull())
         val acquired = inside.givingBackOnFailure {

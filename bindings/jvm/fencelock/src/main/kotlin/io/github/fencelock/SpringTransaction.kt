@@ -3,6 +3,7 @@ package io.github.fencelock
 import io.github.fencelock.clients.callIfPresent
 import org.springframework.core.Ordered
 import org.springframework.core.PriorityOrdered
+import org.springframework.transaction.IllegalTransactionStateException
 import org.springframework.transaction.TransactionStatus
 import org.springframework.transaction.support.ResourceTransactionManager
 import org.springframework.transaction.support.TransactionSynchronization
@@ -23,11 +24,14 @@ internal class SpringTransaction private constructor(
 ) {
     private val stack = stacks.get()
 
+    /** Whether the starter has reported the transaction, so that its manager is known. */
+    val isReported: Boolean get() = manager != null
+
     /** The holder of the transaction's connection or session; null if it is unknown, or there is none, as with JTA. */
     private val resource = boundResource(manager)
 
     /** In a container's JTA transaction, Spring calls `afterCommit` before the real commit. */
-    private val mayBeOfContainer = manager == null && !hasLocalTransaction()
+    private val mayBeOfContainer = manager == null && activeHolders().isEmpty()
 
     /** Whether Spring's synchronizations are this transaction's. Another manager's transaction also replaces them. */
     @Volatile
@@ -48,6 +52,29 @@ internal class SpringTransaction private constructor(
     /** Runs once after the commit or rollback, before the program's hooks. It must not throw. */
     @Volatile
     var afterEnd: Runnable? = null
+
+    /** The leases of the `@Locked` methods in which the transaction began. Those methods may outlast its hooks. */
+    @Volatile
+    var leasesAround: List<Lease> = emptyList()
+
+    /** Refuses an acquire in a hook of this finished transaction if it could lose an update, or would never end. */
+    fun checkAcquireInHook(lock: Lock, isJoined: Boolean) {
+        // A lease that a transaction keeps can be lent, and a wait for it has a default timeout.
+        if (leasesAround.any { it.isOf(lock) && it.isHeld && !it.wasKept }) {
+            throw WouldDeadlockException(
+                "a @Locked method of this thread holds the lock \"${printable(lock.name)}\" until after the hooks " +
+                    "and listeners of its transaction, so the request would wait for itself; take the lock by " +
+                    "@Locked, which reuses the lease, or make the listener @Async",
+            ).forLock(lock.name)
+        }
+        if (isJoined && lock.followsTransactions) {
+            throw IllegalTransactionStateException(
+                "the lock \"${printable(lock.name)}\" was requested in a hook or listener of a finished transaction, " +
+                    "where a write commits after the lock's release, or never; take it in a method with " +
+                    "@Transactional(propagation = REQUIRES_NEW), or turn untilCommit off if it protects no rows",
+            )
+        }
+    }
 
     /** Throws a [LockLostException] unless the transaction may commit. Undoes its jobs if the commit will roll back. */
     fun prepareCommit() {
@@ -76,6 +103,17 @@ internal class SpringTransaction private constructor(
         isOver = true
         keptIfAny?.end(isCommitted)
         afterEnd?.also { afterEnd = null }?.run()
+    }
+
+    /**
+     * Ends a transaction that fencelock first saw in an `afterCommit` hook, where it looks like an open one. The hook's
+     * writes commit when Spring resets the connection, which Spring reports to nobody.
+     */
+    private fun closeAfterCleanup() {
+        stack.remove(this)
+        isOver = true
+        val holders = activeHolders()
+        keptIfAny?.endWhenCommitted { holders.none(::isActive) }
     }
 
     private fun isJoinedBy(other: Any?): Boolean =
@@ -112,6 +150,8 @@ internal class SpringTransaction private constructor(
         override fun afterCompletion(outcome: Int) {
             isCurrent = false
             val isCommitted = outcome == TransactionSynchronization.STATUS_COMMITTED
+            val hasMissedAfterCommit = isCommitted && !isOver && !isReported && !mayBeOfContainer
+            if (hasMissedAfterCommit) return closeAfterCleanup()
             // After a failed commit, the manager may report nothing more.
             val isLastReport = manager == null || outcome == TransactionSynchronization.STATUS_UNKNOWN
             if (isLastReport) close(isCommitted) else finish(isCommitted)
@@ -153,8 +193,13 @@ internal class SpringTransaction private constructor(
 
         /** Returns the transactions on whose connections this thread's statements run, also those that are over. */
         @JvmStatic
-        fun bound(): List<SpringTransaction> =
-            all().filter { (it.isCurrent && !it.isOver) || it.isJoinedBy(it.manager) }
+        fun bound(): List<SpringTransaction> {
+            val known = all().filter { (it.isCurrent && !(it.isOver && it.isReported)) || it.isJoinedBy(it.manager) }
+            if (known.isNotEmpty() || TransactionSynchronizationManager.isSynchronizationActive()) return known
+            // Spring runs `afterCompletion` hooks and listeners without synchronization, on the finished connection.
+            if (activeHolders().isEmpty()) return emptyList()
+            return listOf(SpringTransaction(null, null).also { it.isOver = true })
+        }
 
         /** Returns the transaction that this manager would join, which may be around another manager's. */
         @JvmStatic
@@ -172,10 +217,11 @@ internal class SpringTransaction private constructor(
             return TransactionSynchronizationManager.getResource(factory)
         }
 
-        /** Asks the holders of connections and sessions what Spring's own managers ask them. Under JTA, all say no. */
-        private fun hasLocalTransaction() = TransactionSynchronizationManager.getResourceMap().values.any { holder ->
+        private fun activeHolders() = TransactionSynchronizationManager.getResourceMap().values.filter(::isActive)
+
+        /** Asks the holder of a connection or session what Spring's own managers ask it. Under JTA, all say no. */
+        private fun isActive(holder: Any) =
             runCatching { holder.callIfPresent("isTransactionActive") }.getOrNull() == true
-        }
     }
 }
 
@@ -194,10 +240,14 @@ private val hasSpring = runCatching {
     Class.forName(name, false, Lease::class.java.classLoader)
 }.isSuccess
 
+/** As [SpringTransaction.all], also without Spring. */
+internal fun allTransactions(): List<SpringTransaction> = if (hasSpring) SpringTransaction.all() else emptyList()
+
+/** As [SpringTransaction.bound], also without Spring. */
+internal fun boundTransactions(): List<SpringTransaction> = if (hasSpring) SpringTransaction.bound() else emptyList()
+
 /** Returns the open transactions of this thread, the innermost first, also those that are suspended. */
-internal fun transactionsAround(): List<SpringTransaction> =
-    if (hasSpring) SpringTransaction.all().filterNot { it.isOver } else emptyList()
+internal fun transactionsAround(): List<SpringTransaction> = allTransactions().filterNot { it.isOver }
 
 /** Returns the open transactions in which this thread can write. They keep what it releases. */
-internal fun joinedTransactions(): List<SpringTransaction> =
-    if (hasSpring) SpringTransaction.bound().filterNot { it.isOver } else emptyList()
+internal fun joinedTransactions(): List<SpringTransaction> = boundTransactions().filterNot { it.isOver }

@@ -2,7 +2,7 @@ package io.github.fencelock
 
 /**
  * Transactions that can't end before a call returns, and whose writes that call does not see. They share no lease with
- * it. The Spring starter uses this class for a method that is about to suspend a transaction.
+ * it.
  */
 internal class SuspendedTransactions(suspended: List<SpringTransaction>) {
     private val keepers = suspended.mapNotNull { it.keptIfAny }
@@ -28,5 +28,15 @@ internal class SuspendedTransactions(suspended: List<SpringTransaction>) {
         }
     } catch (_: WouldDeadlockException) {
         false
+    }
+
+    companion object {
+        /** The Spring starter's error for a locked method that would reuse a lease in another transaction. */
+        @JvmStatic
+        fun nestedCallError(method: String, name: String): FencelockException = WouldDeadlockException(
+            "$method needs the lock \"${printable(name)}\", which an outer @Locked method holds for a suspended " +
+                "transaction, so each would miss the other's writes; make the call without REQUIRES_NEW or " +
+                "NOT_SUPPORTED, or after that transaction, or turn untilCommit off if the lock protects no rows",
+        ).forLock(name)
     }
 }

@@ -8,6 +8,7 @@ import java.util.concurrent.CompletableFuture
 import java.util.concurrent.ConcurrentHashMap
 import java.util.concurrent.ConcurrentLinkedDeque
 import java.util.concurrent.ConcurrentLinkedQueue
+import java.util.concurrent.TimeUnit.MILLISECONDS
 import java.util.concurrent.TimeUnit.SECONDS
 import java.util.concurrent.atomic.AtomicBoolean
 import java.util.concurrent.atomic.AtomicInteger
@@ -72,6 +73,14 @@ internal class Transaction {
         postponed.forEach { loggingFailure("finish a postponed call", it) }
     }
 
+    /** Calls [end] on a background thread as soon as a commit that nobody reports has happened. */
+    fun endWhenCommitted(isCommitted: () -> Boolean) {
+        if (this !in unended) return
+        CompletableFuture.delayedExecutor(COMMIT_POLL_MS, MILLISECONDS, callbackPool).execute {
+            if (isCommitted()) end(isCommitted = true) else endWhenCommitted(isCommitted)
+        }
+    }
+
     /** An exception would make a commit look failed, and the program would repeat its work. */
     private fun loggingFailure(what: String, action: () -> Unit) {
         try {
@@ -83,6 +92,7 @@ internal class Transaction {
     }
 
     private companion object {
+        const val COMMIT_POLL_MS = 5L
         val unended: MutableSet<Transaction> = ConcurrentHashMap.newKeySet()
         val isSweepScheduled = AtomicBoolean()
 

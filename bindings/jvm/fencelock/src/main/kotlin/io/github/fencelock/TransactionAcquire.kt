@@ -2,9 +2,27 @@ package io.github.fencelock
 
 import io.github.fencelock.generated.transactionTimeoutNote
 
-/** An acquire of these locks inside transactions. Those that are not suspended lend it their kept leases. */
-internal class TransactionAcquire(around: List<SpringTransaction>, locks: List<Lock>, givenTimeout: Long) {
-    private val joined = joinedTransactions()
+/**
+ * Begins an acquire by a caller whose statements run in the `bound` transactions. Returns null if no transaction of
+ * this thread is open.
+ */
+internal fun beginInTransactions(
+    locks: List<Lock>,
+    timeout: Long,
+    bound: List<SpringTransaction> = boundTransactions(),
+): TransactionAcquire? {
+    val all = allTransactions()
+    if (all.isEmpty() && bound.isEmpty()) return null
+    val (over, open) = (all + bound).distinct().partition { it.isOver }
+    for (finished in over) locks.forEach { finished.checkAcquireInHook(it, isJoined = finished in bound) }
+    if (open.isEmpty()) return null
+    val (joined, suspended) = open.partition { it in bound }
+    locks.forEach(SuspendedTransactions(suspended)::checkNoneBlocks)
+    return TransactionAcquire(joined, locks, timeout)
+}
+
+/** An acquire of these locks inside transactions. The `joined` ones lend it their kept leases. */
+internal class TransactionAcquire(joined: List<SpringTransaction>, locks: List<Lock>, givenTimeout: Long) {
     private val keepers = joined.mapNotNull { it.keptIfAny }
     private val numbers = keepers.map { it.number }
 
@@ -16,7 +34,6 @@ internal class TransactionAcquire(around: List<SpringTransaction>, locks: List<L
         private set
 
     init {
-        locks.forEach(SuspendedTransactions(around - joined.toSet())::checkNoneBlocks)
         givingBackOnFailure {
             for (lock in locks) {
                 val plan = lock.prepareAcquire(numbers)

@@ -2,6 +2,7 @@ package io.github.fencelock.libraries;
 
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.assertj.core.api.Assertions.catchThrowable;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 
@@ -24,6 +25,8 @@ import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
 import org.aopalliance.intercept.MethodInterceptor;
+import org.aopalliance.intercept.MethodInvocation;
+import org.assertj.core.api.ThrowableAssert.ThrowingCallable;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -45,6 +48,7 @@ import org.springframework.transaction.TransactionExecutionListener;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.annotation.EnableTransactionManagement;
 import org.springframework.transaction.annotation.Propagation;
+import org.springframework.transaction.annotation.TransactionManagementConfigurer;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.event.TransactionalEventListener;
 import org.springframework.transaction.support.TransactionSynchronization;
@@ -77,6 +81,19 @@ class KeptLockTest {
   @EnableTransactionManagement(order = 0)
   static class OutsideTheLock {}
 
+  @EnableTransactionManagement
+  static class WithoutManagerBean implements TransactionManagementConfigurer {
+    @Override
+    public PlatformTransactionManager annotationDrivenTransactionManager() {
+      return newManager();
+    }
+
+    @Bean
+    TransactionTemplate template() {
+      return new TransactionTemplate(newManager());
+    }
+  }
+
   static class Methods {
     @Locked(value = "#{#name}", ttl = "5m")
     public Lease plain(String name) {
@@ -85,6 +102,11 @@ class KeptLockTest {
 
     @Locked(value = "a", untilCommit = false)
     public void withoutRows() {}
+
+    @Locked(value = "new", untilCommit = false)
+    public void aroundWithoutRows(Runnable work) {
+      work.run();
+    }
 
     @Locked("a")
     public void around(Runnable work) {
@@ -316,6 +338,57 @@ class KeptLockTest {
   }
 
   @Test
+  void aNestedCallReusesNoLeaseOfASuspendedTransaction() {
+    Runnable separate = () -> methods.requiresNew(() -> {});
+    Runnable suspending = () -> in("shop", Propagation.NOT_SUPPORTED, none -> methods.plain("a"));
+    for (ThrowingCallable call : List.<ThrowingCallable>of(
+        () -> methods.requiresNew(separate),
+        () -> methods.requiresNew(() -> in("shop", Propagation.REQUIRES_NEW, inner -> methods.plain("new"))),
+        () -> methods.around(() -> in("shop", outer -> suspending.run())),
+        () -> in("shop", outer -> methods.around(suspending)))) {
+      assertThatThrownBy(call).isInstanceOf(WouldDeadlockException.class).hasMessageContaining("outer @Locked method");
+    }
+    // No transaction that ran under the lock is suspended in these calls, or the lock protects no rows.
+    methods.around(() -> in("shop", Propagation.REQUIRES_NEW, inner -> methods.plain("a")));
+    in("shop", outer -> methods.requiresNew(() -> methods.plain("new")));
+    in("shop", outer -> methods.aroundWithoutRows(separate));
+    methods.requiresNew(() -> in("shop", Propagation.REQUIRES_NEW, inner -> methods.aroundWithoutRows(() -> {})));
+    assertThat(taken()).isEmpty();
+  }
+
+  @Test
+  void aManagerThatOnlyAnotherBeanKnowsIsFollowed() {
+    stop();
+    startWith(WithoutManagerBean.class);
+    List<List<String>> seen = new ArrayList<>();
+    methods.requiresNew(() -> context.publishEvent((Runnable) () -> seen.add(taken())));
+    assertThat(seen).containsExactly(List.of());
+    assertThatThrownBy(() -> methods.requiresNew(() -> methods.requiresNew(() -> {})))
+        .isInstanceOf(WouldDeadlockException.class);
+    context.getBean(TransactionTemplate.class).executeWithoutResult(outer -> {
+      in("audit", inner -> methods.plain("a"));
+      assertThat(taken()).as("[broken promise] free before the commit").containsExactly("a");
+    });
+    assertThat(taken()).isEmpty();
+  }
+
+  @Test
+  void aListenerDoesNotWaitForTheMethodThatItRunsIn() {
+    ((Advised) methods).addAdvice(1, (MethodInterceptor) MethodInvocation::proceed);
+    List<Object> seen = new ArrayList<>();
+    Runnable plain = () -> seen.add(
+        catchThrowable(() -> client.lock("new").untilCommit(false).acquire(Duration.ofSeconds(1))).getClass());
+    Runnable listener = () -> {
+      plain.run();
+      in("shop", Propagation.REQUIRES_NEW, inner -> plain.run());
+      methods.requiresNew(() -> seen.add("reused"));
+    };
+    methods.requiresNew(() -> context.publishEvent(listener));
+    assertThat(seen).containsExactly(WouldDeadlockException.class, WouldDeadlockException.class, "reused");
+    assertThat(taken()).isEmpty();
+  }
+
+  @Test
   void aMethodWithoutItsOwnTransactionHoldsItsLockUntilItReturns() {
     Runnable work = () -> {
       in("shop", status -> {});
@@ -407,11 +480,12 @@ class KeptLockTest {
   }
 
   @Test
-  void aMethodThatJoinsInAHookIsRefused() {
+  void aLockThatJoinsInAHookIsRefused() {
     List<String> seen = new ArrayList<>();
     Runnable hook = () -> {
-      for (Runnable joining : List.<Runnable>of(methods::required, () -> methods.plain("a"))) {
-        assertThatThrownBy(joining::run).isInstanceOf(IllegalTransactionStateException.class)
+      for (ThrowingCallable joining : List.<ThrowingCallable>of(methods::required, () -> methods.plain("a"),
+          client.lock("a")::acquire, () -> in("shop", joined -> client.lock("a").reentrant().lock()))) {
+        assertThatThrownBy(joining).isInstanceOf(IllegalTransactionStateException.class)
             .hasMessageContaining("REQUIRES_NEW");
       }
       methods.requiresNew(methods::supports);
@@ -429,6 +503,11 @@ class KeptLockTest {
       context.publishEvent(hook);
     });
     assertThat(seen).containsExactly("taken: []", "taken: []");
+    new TransactionTemplate(newManager()).executeWithoutResult(status -> context.publishEvent((Runnable) () -> {
+      assertThatThrownBy(() -> methods.plain("a")).isInstanceOf(IllegalTransactionStateException.class);
+      methods.requiresNew(() -> seen.add("under an unknown manager"));
+    }));
+    assertThat(seen).hasSize(3);
   }
 
   @Test

@@ -3,13 +3,27 @@ package io.github.fencelock.spring.boot;
 import io.github.fencelock.Client;
 import io.github.fencelock.Lease;
 import io.github.fencelock.NotHeldException;
+import io.github.fencelock.SpringTransaction;
+import java.util.List;
+import java.util.Objects;
+import java.util.stream.Stream;
 
 /** Gives a {@link Locked} method its lease. */
 public final class CurrentLease {
   private static final ThreadLocal<Call> INNERMOST = new ThreadLocal<>();
 
+  /**
+   * The lease of a locked method, which nested calls reuse. {@code suspended} has the transactions that were suspended
+   * for the whole call, and so have written nothing under the lease.
+   */
+  record Grant(Client client, Lease lease, boolean protectsRows, List<SpringTransaction> suspended) {}
+
   /** A running call of a locked method. {@code outer} is the call around it. It and {@code own} may be null. */
-  private record Call(Client client, Lease lease, OwnTransaction own, Call outer) {
+  private record Call(Grant grant, OwnTransaction own, Call outer) {
+    Lease lease() {
+      return grant.lease();
+    }
+
     /** False in the hooks of the method's own transaction. */
     boolean holdsLock() {
       return own == null || !own.hasEnded();
@@ -37,14 +51,19 @@ public final class CurrentLease {
     return INNERMOST.get() != null;
   }
 
-  /** Returns the lease of this lock if this thread is in a locked method that holds it, and otherwise null. */
-  static Lease find(Client client, String name) {
+  /** Returns the grant of this lock if this thread is in a locked method that holds it, and otherwise null. */
+  static Grant find(Client client, String name) {
     for (Call call = INNERMOST.get(); call != null; call = call.outer()) {
-      if (call.holdsLock() && call.client() == client && call.lease().getName().equals(name)) {
-        return call.lease();
+      if (call.holdsLock() && call.grant().client() == client && call.lease().getName().equals(name)) {
+        return call.grant();
       }
     }
     return null;
+  }
+
+  /** Returns the leases of all locked methods that this thread is in. */
+  static List<Lease> all() {
+    return Stream.iterate(INNERMOST.get(), Objects::nonNull, Call::outer).map(Call::lease).toList();
   }
 
   /** Returns what ends the lock of the innermost locked method before that returns; null if nothing does. */
@@ -52,8 +71,8 @@ public final class CurrentLease {
     return exists() ? INNERMOST.get().own() : null;
   }
 
-  static void enter(Client client, Lease lease, OwnTransaction own) {
-    INNERMOST.set(new Call(client, lease, own, INNERMOST.get()));
+  static void enter(Grant grant, OwnTransaction own) {
+    INNERMOST.set(new Call(grant, own, INNERMOST.get()));
   }
 
   static void leave() {

@@ -1,8 +1,6 @@
 package io.github.fencelock.spring.boot;
 
-import io.github.fencelock.Lock;
 import io.github.fencelock.SpringTransaction;
-import io.github.fencelock.SuspendedTransactions;
 import java.lang.reflect.Method;
 import java.util.ArrayList;
 import java.util.Arrays;
@@ -17,7 +15,6 @@ import org.springframework.aop.ProxyMethodInvocation;
 import org.springframework.aop.framework.Advised;
 import org.springframework.aop.support.AopUtils;
 import org.springframework.aop.support.Pointcuts;
-import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionManager;
 import org.springframework.transaction.interceptor.TransactionAttribute;
@@ -42,21 +39,10 @@ final class JoinedTransactions {
     return all(call, lockAdvisor).stream().filter(joined -> !joined.isOver()).toList();
   }
 
-  /** Refuses a joining call from a hook. Its write commits when Spring restores autocommit, after its last hook. */
-  static void checkNoneIsOver(LockedMethod method, MethodInvocation call, Advisor lockAdvisor) {
-    if (SpringTransaction.all().stream().anyMatch(SpringTransaction::isOver)
-        && all(call, lockAdvisor).stream().anyMatch(SpringTransaction::isOver)) {
-      throw new IllegalTransactionStateException(method + " was called in a hook or listener of a finished "
-          + "transaction, where a write commits after the lock's release, or never; give it "
-          + "@Transactional(propagation = REQUIRES_NEW), or untilCommit = false if the lock protects no rows");
-    }
-  }
-
-  /** Refuses a call whose lock is kept by a transaction that the call suspends, which happens after the acquire. */
-  static void checkNoSuspendedBlocks(Lock lock, MethodInvocation call, Advisor lockAdvisor) {
-    List<SpringTransaction> suspended = new ArrayList<>(SpringTransaction.bound());
-    suspended.removeAll(all(call, lockAdvisor));
-    new SuspendedTransactions(suspended).checkNoneBlocks(lock);
+  /** Returns the open transactions that are suspended during a call, which does not see their writes. */
+  static List<SpringTransaction> suspended(MethodInvocation call, Advisor lockAdvisor) {
+    List<SpringTransaction> joined = all(call, lockAdvisor);
+    return SpringTransaction.all().stream().filter(around -> !around.isOver() && !joined.contains(around)).toList();
   }
 
   /**
@@ -76,7 +62,8 @@ final class JoinedTransactions {
         .map(manager -> new OwnTransaction(manager, open(call, lockAdvisor))).orElse(null);
   }
 
-  private static List<SpringTransaction> all(MethodInvocation call, Advisor lockAdvisor) {
+  /** Returns the transactions on whose connections the statements of a call run, also those that are over. */
+  static List<SpringTransaction> all(MethodInvocation call, Advisor lockAdvisor) {
     // Statements run in each open transaction unless its own manager suspends it, also without an annotation.
     List<SpringTransaction> joined = new ArrayList<>(SpringTransaction.bound());
     if (joined.isEmpty()) {
@@ -88,6 +75,8 @@ final class JoinedTransactions {
         TransactionAttribute attribute = attributeOf(interceptor, call, type);
         if (attribute != null && !isJoining(attribute)) {
           managerOf(interceptor, attribute, type).map(SpringTransaction::joinedBy).ifPresent(joined::remove);
+          // A finished transaction whose manager is unknown counts as the one that the method leaves.
+          joined.removeIf(finished -> finished.isOver() && !finished.isReported());
         }
       }
     });

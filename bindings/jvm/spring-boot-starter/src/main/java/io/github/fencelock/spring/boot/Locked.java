@@ -10,16 +10,18 @@ import java.lang.annotation.Target;
  * Makes each call of a bean's method hold a lock, which the method's arguments may name.
  *
  * <p>The lock is acquired before the method's transaction begins, and released right after its
- * commit or rollback, before its hooks and listeners. It is held until the method returns if other
- * advice, such as a retry, lies between the lock and the transaction, if the transaction manager is
- * no bean, or if an {@code @Async} method returns a future.
+ * commit or rollback, before its hooks and listeners. It is held until the call ends if other
+ * advice, such as a retry, lies between the lock and the transaction, or if an {@code @Async} method
+ * returns a future. A listener on that thread then reuses the lock by this annotation, and any other
+ * request for it throws a {@link io.github.fencelock.WouldDeadlockException}.
  *
  * <p>If the method runs in its caller's transaction, the lock is held until that one ends, which
  * {@code REQUIRES_NEW} and {@code NOT_SUPPORTED} avoid. If the suspended transaction already keeps
  * the lock, the call throws a {@link io.github.fencelock.WouldDeadlockException}.
  * After a loss of the lease, these transactions
  * roll back, and so does each that begins in the method. A thread that holds the lock by this
- * annotation does not wait for it again, and the options of the outer call apply.
+ * annotation does not wait for it again, and the options of the outer call apply. Such a nested call
+ * throws a {@code WouldDeadlockException} if a transaction that ran under the lock is suspended.
  * {@link CurrentLease} has the lease.
  *
  * <p>A call throws the exceptions of {@link io.github.fencelock.Lock#acquire}, and a {@link

@@ -2,6 +2,9 @@ package io.github.fencelock.spring.boot;
 
 import io.github.fencelock.Client;
 import io.github.fencelock.Lease;
+import io.github.fencelock.SpringTransaction;
+import io.github.fencelock.SuspendedTransactions;
+import io.github.fencelock.spring.boot.CurrentLease.Grant;
 import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
 import java.util.List;
@@ -73,23 +76,21 @@ final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
     Object target = call.getThis();
     LockedMethod method = find(call.getMethod(), target.getClass());
     String name = method.name(target, call.getArguments());
-    Lease outer = CurrentLease.find(client(), name);
+    List<SpringTransaction> suspended = HAS_TRANSACTIONS ? JoinedTransactions.suspended(call, this) : List.of();
+    Grant outer = CurrentLease.find(client(), name);
     if (outer != null) {
-      outer.check();
+      outer.lease().check();
+      if (outer.protectsRows() && method.untilCommit && !outer.suspended().containsAll(suspended)) {
+        throw SuspendedTransactions.nestedCallError(method.toString(), name);
+      }
       return proceed(call, method, outer, null);
-    }
-    if (HAS_TRANSACTIONS && method.untilCommit) {
-      JoinedTransactions.checkNoneIsOver(method, call, this);
-    }
-    if (HAS_TRANSACTIONS) {
-      JoinedTransactions.checkNoSuspendedBlocks(client().lock(name), call, this);
     }
     // The work of a future may outlast the transaction.
     OwnTransaction own = HAS_TRANSACTIONS && !method.returnsAsyncFuture ? JoinedTransactions.own(call, this) : null;
-    Lease lease = method.acquire(client(), name);
+    Lease lease = method.acquire(client(), name, HAS_TRANSACTIONS ? JoinedTransactions.all(call, this) : List.of());
     // A method that throws may have written too, and its caller may still commit.
     try (AutoCloseable release = () -> release(lease, call, own)) {
-      return proceed(call, method, lease, own);
+      return proceed(call, method, new Grant(client(), lease, method.untilCommit, suspended), own);
     }
   }
 
@@ -109,8 +110,8 @@ final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
     return client;
   }
 
-  private Object proceed(MethodInvocation call, LockedMethod method, Lease lease, OwnTransaction own) throws Throwable {
-    CurrentLease.enter(client(), lease, own);
+  private Object proceed(MethodInvocation call, LockedMethod method, Grant grant, OwnTransaction own) throws Throwable {
+    CurrentLease.enter(grant, own);
     try {
       Object result = call.proceed();
       method.awaitWork(result);

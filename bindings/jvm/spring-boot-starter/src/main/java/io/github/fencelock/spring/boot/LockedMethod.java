@@ -3,6 +3,7 @@ package io.github.fencelock.spring.boot;
 import io.github.fencelock.Client;
 import io.github.fencelock.Lease;
 import io.github.fencelock.Lock;
+import io.github.fencelock.SpringTransaction;
 import java.lang.reflect.Method;
 import java.time.Duration;
 import java.util.Arrays;
@@ -143,13 +144,13 @@ final class LockedMethod {
     }
   }
 
-  Lease acquire(Client client, String name) {
+  Lease acquire(Client client, String name, List<SpringTransaction> joined) {
     Lock lock = client.lock(name);
     lock = ttl == null ? lock : lock.ttl(ttl);
     lock = untilCommit ? lock : lock.untilCommit(false);
     lock = group.isEmpty() ? lock : lock.group(group);
     try {
-      return timeout == null ? lock.acquire() : lock.acquire(timeout);
+      return lock.acquireIn(joined, timeout);
     } catch (InterruptedException interrupted) {
       // The method may not declare this exception.
       Thread.currentThread().interrupt();

@@ -13,25 +13,37 @@ import org.springframework.transaction.TransactionExecution;
 import org.springframework.transaction.TransactionExecutionListener;
 import org.springframework.transaction.TransactionManager;
 import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.interceptor.TransactionAspectSupport;
+import org.springframework.transaction.support.TransactionTemplate;
 
 /**
- * Listens to each transaction manager that is a bean. Only a manager can report whose transaction is open, and one
- * that begins within a {@link Locked} method.
+ * Listens to each transaction manager that is a bean, or that a template bean or {@code @Transactional} uses. Only a
+ * manager can report whose transaction is open, and one that begins within a {@link Locked} method.
  */
 final class TransactionWatcher implements BeanPostProcessor, PriorityOrdered {
   @Override
   public Object postProcessAfterInitialization(Object bean, String name) {
+    if (bean instanceof TransactionAspectSupport interceptor) {
+      listenTo(interceptor.getTransactionManager());
+    } else if (bean instanceof TransactionTemplate template) {
+      listenTo(template.getTransactionManager());
+    } else {
+      listenTo(bean);
+    }
+    return bean;
+  }
+
+  private static void listenTo(Object candidate) {
     // A reactive manager commits on any thread, whose leases say nothing about the transaction.
-    if (bean instanceof PlatformTransactionManager
-        && withoutProxy(bean) instanceof ConfigurableTransactionManager manager) {
+    if (candidate instanceof PlatformTransactionManager
+        && withoutProxy(candidate) instanceof ConfigurableTransactionManager manager) {
       // The list is copied, as the program may have set an immutable one.
       List<TransactionExecutionListener> listeners = new ArrayList<>(manager.getTransactionExecutionListeners());
-      // A manager and its proxy may both be beans.
+      // Several beans may lead to one manager.
       listeners.remove(new Listener(manager));
       listeners.add(new Listener(manager));
       manager.setTransactionExecutionListeners(listeners);
     }
-    return bean;
   }
 
   /** Returns the manager behind Spring's proxies, which may hide its listeners and its resource. */
@@ -54,10 +66,13 @@ final class TransactionWatcher implements BeanPostProcessor, PriorityOrdered {
       }
       if (status.isNewTransaction()) {
         SpringTransaction.begin(manager, status);
-        OwnTransaction own = CurrentLease.ownTransaction();
         SpringTransaction begun = SpringTransaction.of(status);
-        if (own != null && begun != null) {
-          own.noteBegin(manager, begun);
+        if (begun != null && CurrentLease.exists()) {
+          begun.setLeasesAround(CurrentLease.all());
+          OwnTransaction own = CurrentLease.ownTransaction();
+          if (own != null) {
+            own.noteBegin(manager, begun);
+          }
         }
       } else if (joined() != null) {
         // Synchronizations hear of savepoints only since Spring 6.2, and not of those of an outer manager.
