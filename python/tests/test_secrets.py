@@ -118,7 +118,7 @@ def test_a_misplaced_connection_string_is_shown_without_its_password(
             lambda: client.lock_all(text),
             lambda: fencelock.connect("memory:", connect_timeout=text),
             lambda: fencelock.connect("rediss://127.0.0.1:1", lazy=True, tls_ca=text),
-            lambda: client.force_release(text) and lease.renew(),
+            lambda: lease.renew() if client.force_release(text) else None,
         ):
             with pytest.raises((fencelock.FencelockError, TypeError)) as caught:
                 fail()

@@ -122,6 +122,16 @@ def test_a_connection_in_autocommit_mode_keeps_no_lock(
         assert not is_kept(client)
 
 
+def test_a_broken_connection_does_not_hide_a_loss(client: fencelock.Client, engine: Engine) -> None:
+    with pytest.raises(fencelock.LockLostError), engine.begin() as connection:
+        with contextlib.suppress(fencelock.LockLostError), client.lock("a") as lease:
+            connection.execute(UPDATE)
+            client.force_release("a")
+            lease.renew()
+        # SQLAlchemy does this if a loss cancels a statement.
+        connection.invalidate()
+
+
 def test_a_failed_flush_frees_the_lock(client: fencelock.Client, engine: Engine) -> None:
     with Session(engine) as session:
         session.add(Account(id=1))
@@ -311,12 +321,13 @@ def test_a_session_counts_that_a_child_uses_under_the_lock(
             session.rollback()
             assert not client.list()
 
+    session: Session
+
     async def create_and_run() -> None:
         nonlocal session
         with Session(engine) as session:
             await main()
 
-    session: Session
     asyncio.run(create_and_run())
 
 

@@ -273,7 +273,8 @@ def _check_commit(connection: Connection) -> None:
         _check(connection)
     except BaseException:
         # After a failed commit, SQLAlchemy assumes that the database has ended the transaction.
-        connection.dialect.do_rollback(connection.connection)
+        if not connection.invalidated:
+            connection.dialect.do_rollback(connection.connection)
         raise
 
 
@@ -283,7 +284,8 @@ def _check_unprepared_commit(connection: Connection, xid: object, is_prepared: b
         if not is_prepared:
             _check(connection)
     except BaseException:
-        connection.dialect.do_rollback_twophase(connection, xid, is_prepared)
+        if not connection.invalidated:
+            connection.dialect.do_rollback_twophase(connection, xid, is_prepared)
         raise
 
 
