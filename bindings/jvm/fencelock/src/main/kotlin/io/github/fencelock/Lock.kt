@@ -132,9 +132,8 @@ public class Lock private constructor(
      * [WouldDeadlockException]. A wait without a timeout throws an [AcquireTimeoutException] after 20 s, if it is
      * inside a transaction or if a transaction of this process keeps the lock.
      *
-     * In an `afterCommit` hook or a transactional listener, an acquire throws Spring's
-     * `IllegalTransactionStateException` unless it is inside a new transaction, as Spring commits a write there only
-     * after the last hook, or never.
+     * The writes of an `afterCommit` hook or a transactional listener commit when Spring resets the JDBC connection.
+     * So a lock that is released there stays held until a few milliseconds after that.
      *
      * fencelock sees the transactions of the calling thread, and no reactive ones.
      */
@@ -340,7 +339,7 @@ public class Lock private constructor(
     internal fun acquireIn(bound: List<SpringTransaction>, timeout: Duration?): Lease =
         awaitBlocking(if (timeout == null) FOREVER else millis(timeout), bound)
 
-    internal fun awaitBlocking(timeout: Long, bound: List<SpringTransaction> = boundTransactions()): Lease {
+    internal fun awaitBlocking(timeout: Long, bound: List<SpringTransaction> = joinedTransactions()): Lease {
         if (Thread.interrupted()) throw InterruptedException()
         return borrowOr(timeout, bound) { requestBlocking(it) }
     }
@@ -351,7 +350,7 @@ public class Lock private constructor(
     /** Returns a lease that a transaction of this thread keeps, or else calls `request` with the timeout to use. */
     private inline fun borrowOr(
         timeout: Long,
-        bound: List<SpringTransaction> = boundTransactions(),
+        bound: List<SpringTransaction> = joinedTransactions(),
         request: (Long) -> Lease,
     ): Lease {
         val inside = beginInTransactions(listOf(this), timeout, bound) ?: return request(timeout)

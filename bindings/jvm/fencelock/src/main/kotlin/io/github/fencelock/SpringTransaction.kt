@@ -42,12 +42,26 @@ internal class SpringTransaction private constructor(
     var isOver = false
         private set
 
+    /**
+     * The holder of a finished transaction's JDBC connection, if this object stands for the writes of its hooks. Those
+     * commit when Spring resets the connection, which Spring reports to nobody.
+     */
+    @Volatile
+    private var holderOfHooks: Any? = null
+
+    /** Whether this object stands for the writes of a finished transaction's hooks. */
+    val isOfHooks: Boolean get() = holderOfHooks != null
+
     @Volatile
     var keptIfAny: Transaction? = null
         private set
 
     /** What the transaction keeps. It is made at its first use, so a transaction without locks costs no native call. */
-    val kept: Transaction get() = keptIfAny ?: Transaction().also { keptIfAny = it }
+    val kept: Transaction
+        get() = keptIfAny ?: Transaction().also {
+            keptIfAny = it
+            if (isOfHooks) it.endWhenCommitted(::isReset)
+        }
 
     /** Runs once after the commit or rollback, before the program's hooks. It must not throw. */
     @Volatile
@@ -57,7 +71,7 @@ internal class SpringTransaction private constructor(
     @Volatile
     var leasesAround: List<Lease> = emptyList()
 
-    /** Refuses an acquire in a hook of this finished transaction if it could lose an update, or would never end. */
+    /** Refuses an acquire in a hook of this finished transaction that would never end, or whose method joins it. */
     fun checkAcquireInHook(lock: Lock, isJoined: Boolean) {
         // A lease that a transaction keeps can be lent, and a wait for it has a default timeout.
         if (leasesAround.any { it.isOf(lock) && it.isHeld && !it.wasKept }) {
@@ -69,9 +83,9 @@ internal class SpringTransaction private constructor(
         }
         if (isJoined && lock.followsTransactions) {
             throw IllegalTransactionStateException(
-                "the lock \"${printable(lock.name)}\" was requested in a hook or listener of a finished transaction, " +
-                    "where a write commits after the lock's release, or never; take it in a method with " +
-                    "@Transactional(propagation = REQUIRES_NEW), or turn untilCommit off if it protects no rows",
+                "a @Locked method for \"${printable(lock.name)}\" was called in a hook or listener of a finished " +
+                    "transaction, where a write may never commit; give it @Transactional(propagation = " +
+                    "REQUIRES_NEW), or turn untilCommit off if the lock protects no rows",
             )
         }
     }
@@ -105,15 +119,12 @@ internal class SpringTransaction private constructor(
         afterEnd?.also { afterEnd = null }?.run()
     }
 
-    /**
-     * Ends a transaction that fencelock first saw in an `afterCommit` hook, where it looks like an open one. The hook's
-     * writes commit when Spring resets the connection, which Spring reports to nobody.
-     */
-    private fun closeAfterCleanup() {
-        stack.remove(this)
-        isOver = true
-        val holders = activeHolders()
-        keptIfAny?.endWhenCommitted { holders.none(::isActive) }
+    private fun isReset() = holderOfHooks?.let(::isActive) == false
+
+    /** Handles the end of a transaction that was first seen in an `afterCommit` hook, where it looked like an open one. */
+    private fun closeAtReset() {
+        holderOfHooks = finishedConnection() ?: return close(isCommitted = true)
+        keptIfAny?.endWhenCommitted(::isReset)
     }
 
     private fun isJoinedBy(other: Any?): Boolean =
@@ -151,7 +162,7 @@ internal class SpringTransaction private constructor(
             isCurrent = false
             val isCommitted = outcome == TransactionSynchronization.STATUS_COMMITTED
             val hasMissedAfterCommit = isCommitted && !isOver && !isReported && !mayBeOfContainer
-            if (hasMissedAfterCommit) return closeAfterCleanup()
+            if (hasMissedAfterCommit) return closeAtReset()
             // After a failed commit, the manager may report nothing more.
             val isLastReport = manager == null || outcome == TransactionSynchronization.STATUS_UNKNOWN
             if (isLastReport) close(isCommitted) else finish(isCommitted)
@@ -173,6 +184,7 @@ internal class SpringTransaction private constructor(
             val stack = stacks.get()
             // A transaction's end goes unreported if one of the program's listeners throws.
             stack.filter { it.status?.isCompleted == true }.forEach { it.close(isCommitted = false) }
+            stack.filter { it.isReset() }.forEach { it.close(isCommitted = true) }
             val isCurrent = isSpringInTransaction() && stack.none { it.isCurrent }
             if (!isCurrent && boundResource(manager) == null) return
             val begun = SpringTransaction(manager, status)
@@ -201,6 +213,25 @@ internal class SpringTransaction private constructor(
             return listOf(SpringTransaction(null, null).also { it.isOver = true })
         }
 
+        /** As [bound], with an open transaction for the hooks' writes in place of one that is over. */
+        fun writable(): List<SpringTransaction> {
+            val (over, open) = bound().partition { it.isOver }
+            if (over.isEmpty()) return open
+            val holder = finishedConnection() ?: return open
+            val known = stacks.get().find { it.holderOfHooks === holder }
+            return open + (known ?: beginForHooks(holder))
+        }
+
+        private fun beginForHooks(holder: Any) = SpringTransaction(null, null).also {
+            it.holderOfHooks = holder
+            stacks.get().push(it)
+        }
+
+        /** Returns the holder of a JDBC connection that is still bound, and belongs to no open transaction. */
+        private fun finishedConnection(): Any? = activeHolders().find { holder ->
+            stacks.get().none { it.resource === holder && !it.isOver } && connectionOf(holder) != null
+        }
+
         /** Returns the transaction that this manager would join, which may be around another manager's. */
         @JvmStatic
         fun joinedBy(manager: Any): SpringTransaction? = stacks.get().firstOrNull { it.isJoinedBy(manager) }
@@ -225,12 +256,14 @@ internal class SpringTransaction private constructor(
     }
 }
 
+private fun connectionOf(holder: Any) = runCatching { holder.callIfPresent("getConnection") }.getOrNull() as? Connection
+
 /**
  * Whether a statement has failed on the PostgreSQL connection of this holder. The server then answers the COMMIT with a
  * rollback, which the driver reports as a success. Other holders and drivers give false.
  */
 private fun hasFailedInPostgres(holder: Any): Boolean = runCatching {
-    val connection = holder.callIfPresent("getConnection") as? Connection ?: return false
+    val connection = connectionOf(holder) ?: return false
     val driverType = Class.forName("org.postgresql.core.BaseConnection", false, connection.javaClass.classLoader)
     connection.unwrap(driverType).callIfPresent("getTransactionState").toString() == "FAILED"
 }.getOrDefault(false)
@@ -243,11 +276,8 @@ private val hasSpring = runCatching {
 /** As [SpringTransaction.all], also without Spring. */
 internal fun allTransactions(): List<SpringTransaction> = if (hasSpring) SpringTransaction.all() else emptyList()
 
-/** As [SpringTransaction.bound], also without Spring. */
-internal fun boundTransactions(): List<SpringTransaction> = if (hasSpring) SpringTransaction.bound() else emptyList()
-
 /** Returns the open transactions of this thread, the innermost first, also those that are suspended. */
 internal fun transactionsAround(): List<SpringTransaction> = allTransactions().filterNot { it.isOver }
 
 /** Returns the open transactions in which this thread can write. They keep what it releases. */
-internal fun joinedTransactions(): List<SpringTransaction> = boundTransactions().filterNot { it.isOver }
+internal fun joinedTransactions(): List<SpringTransaction> = if (hasSpring) SpringTransaction.writable() else emptyList()

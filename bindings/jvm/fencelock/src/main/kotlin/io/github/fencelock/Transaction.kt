@@ -12,6 +12,8 @@ import java.util.concurrent.TimeUnit.MILLISECONDS
 import java.util.concurrent.TimeUnit.SECONDS
 import java.util.concurrent.atomic.AtomicBoolean
 import java.util.concurrent.atomic.AtomicInteger
+import java.util.concurrent.locks.ReentrantLock
+import kotlin.concurrent.withLock
 
 /**
  * The leases and jobs that one database transaction keeps. The core has the rules, and [SpringTransaction] reports the
@@ -24,6 +26,7 @@ internal class Transaction {
     /** The kept leases by their handles, which is how the core returns them. */
     val leases = ConcurrentHashMap<Long, Lease>()
 
+    private val ending = ReentrantLock()
     private val owner = Thread.currentThread()
     private val jobs = ConcurrentLinkedDeque<FinishedJob>()
 
@@ -60,8 +63,8 @@ internal class Transaction {
     /** Throws a [LockLostException] unless the transaction may commit. It asks the servers. */
     fun check() = uninterruptibly { callUniffi { checkTransaction(number) } }
 
-    /** Marks the jobs as done after a commit, and releases the leases. A second call does nothing. */
-    fun end(isCommitted: Boolean) {
+    /** Marks the jobs as done after a commit, and releases the leases. A second call only awaits the first. */
+    fun end(isCommitted: Boolean): Unit = ending.withLock {
         if (!unended.remove(this)) return
         jobs.forEach { if (isCommitted) loggingFailure("record a job as done", it::commit) else it.undo() }
         val free = endTransaction(number).mapNotNull(leases::get).filter { it.handle != 0L }

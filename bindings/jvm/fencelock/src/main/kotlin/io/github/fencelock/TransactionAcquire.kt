@@ -9,7 +9,7 @@ import io.github.fencelock.generated.transactionTimeoutNote
 internal fun beginInTransactions(
     locks: List<Lock>,
     timeout: Long,
-    bound: List<SpringTransaction> = boundTransactions(),
+    bound: List<SpringTransaction> = joinedTransactions(),
 ): TransactionAcquire? {
     val all = allTransactions()
     if (all.isEmpty() && bound.isEmpty()) return null

@@ -480,11 +480,10 @@ class KeptLockTest {
   }
 
   @Test
-  void aLockThatJoinsInAHookIsRefused() {
+  void aMethodThatJoinsInAHookIsRefused() {
     List<String> seen = new ArrayList<>();
     Runnable hook = () -> {
-      for (ThrowingCallable joining : List.<ThrowingCallable>of(methods::required, () -> methods.plain("a"),
-          client.lock("a")::acquire, () -> in("shop", joined -> client.lock("a").reentrant().lock()))) {
+      for (ThrowingCallable joining : List.<ThrowingCallable>of(methods::required, () -> methods.plain("a"))) {
         assertThatThrownBy(joining).isInstanceOf(IllegalTransactionStateException.class)
             .hasMessageContaining("REQUIRES_NEW");
       }

@@ -38,7 +38,6 @@ import org.junit.jupiter.params.provider.EnumSource;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
-import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.TransactionSystemException;
@@ -273,61 +272,45 @@ class PlainLockTest {
     })).isInstanceOf(LockLostException.class);
   }
 
-  @Test
-  void aHookGetsALockOnlyInANewTransactionOrWithoutUntilCommit() {
-    TransactionTemplate separate = new TransactionTemplate(manager);
-    separate.setPropagationBehavior(TransactionDefinition.PROPAGATION_REQUIRES_NEW);
-    var lock = client.lock("a");
-    List<List<String>> seen = new ArrayList<>();
-    Runnable hook = () -> {
-      separate.executeWithoutResult(inner -> assertDoesNotThrow(() -> lock.acquire().close()));
-      assertDoesNotThrow(() -> lock.untilCommit(false).acquire().close());
-      for (ThrowingCallable request : List.<ThrowingCallable>of(lock::acquire, client.lockAll("a", "b")::tryAcquire,
-          () -> lock.reentrant().lock(5, MINUTES), () -> client.once("a", "tick").run(lease -> {}))) {
-        assertThatThrownBy(request).isInstanceOf(IllegalTransactionStateException.class)
-            .hasMessageContaining("REQUIRES_NEW");
-      }
-      assertThatThrownBy(lock.acquireAsync()::join).hasCauseInstanceOf(IllegalTransactionStateException.class);
-      useDropIns();
-      seen.add(taken());
-    };
-    inTransaction(status -> {
-      lock.acquire().close();
-      TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
-        @Override
-        public void afterCommit() {
-          hook.run();
-        }
-
-        @Override
-        public void afterCompletion(int outcome) {
-          hook.run();
-        }
-      });
-    });
-    assertThat(seen).containsExactly(List.of(), List.of());
-  }
-
   /** Without an earlier call of fencelock in the transaction, its hook can't be told from its body. */
   @Test
-  void anUnrecognizedHookKeepsItsLockUntilItsWritesAreCommitted() {
-    List<Boolean> heldAtReset = new ArrayList<>();
+  void aHookKeepsItsLockUntilItsWritesAreCommitted() throws Exception {
+    List<List<String>> seen = new ArrayList<>();
     var watched = new DataSourceTransactionManager(manager.getDataSource()) {
       @Override
       protected void doCleanupAfterCompletion(Object transaction) {
-        heldAtReset.add(!taken().isEmpty());
+        seen.add(taken());
         super.doCleanupAfterCompletion(transaction);
       }
     };
-    new TransactionTemplate(watched).executeWithoutResult(
-        status -> TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
-          @Override
-          public void afterCommit() {
-            assertDoesNotThrow(() -> client.lock("a").acquire().close());
-          }
-        }));
-    assertThat(heldAtReset).as("[broken promise] free before the hook's writes commit").containsExactly(true);
-    await().atMost(Redis.HANG_LIMIT).until(() -> taken().isEmpty());
+    var hooks = new TransactionSynchronization() {
+      @Override
+      public void afterCommit() {
+        assertDoesNotThrow(() -> client.lock("a").tryAcquire().orElseThrow().close());
+        assertDoesNotThrow(() -> client.lock("c").untilCommit(false).acquire().close());
+        useDropIns();
+      }
+
+      @Override
+      public void afterCompletion(int outcome) {
+        assertDoesNotThrow(() -> client.lockAll("a", "b").tryAcquire().orElseThrow().close());
+      }
+    };
+    for (boolean hasEarlierCall : new boolean[] {true, false}) {
+      new TransactionTemplate(watched).executeWithoutResult(status -> {
+        if (hasEarlierCall) {
+          assertDoesNotThrow(() -> client.lock("a").acquire().close());
+        }
+        TransactionSynchronizationManager.registerSynchronization(hooks);
+      });
+      if (hasEarlierCall) {
+        await().atMost(Redis.HANG_LIMIT).until(() -> taken().isEmpty());
+      } else {
+        client.lockAll("a", "b").tryAcquire().orElseThrow().close();
+      }
+    }
+    assertThat(seen).as("[broken promise] free before the hooks' writes commit")
+        .containsExactly(List.of("a", "b"), List.of("a", "b"));
   }
 
   @Test

@@ -7,6 +7,7 @@ import io.github.fencelock.Client;
 import io.github.fencelock.UnsupportedException;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
@@ -24,6 +25,8 @@ class SafetyTest {
         assertThatThrownBy(() -> context.getBean(Client.class).lock("a").acquire())
             .isInstanceOf(UnsupportedException.class);
         assertThatThrownBy(context.getBean(Client.class).lock("a").reentrant()::tryLock)
+            .isInstanceOf(UnsupportedException.class);
+        assertThatThrownBy(() -> context.getBean(Client.class).lock("a").reentrant().lock(5, TimeUnit.MINUTES))
             .isInstanceOf(UnsupportedException.class);
         assertThat(context.getBean(LockRegistry.class).obtain("a").tryLock()).isTrue();
       });

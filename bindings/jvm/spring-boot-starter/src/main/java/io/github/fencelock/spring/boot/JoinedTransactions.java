@@ -42,7 +42,8 @@ final class JoinedTransactions {
   /** Returns the open transactions that are suspended during a call, which does not see their writes. */
   static List<SpringTransaction> suspended(MethodInvocation call, Advisor lockAdvisor) {
     List<SpringTransaction> joined = all(call, lockAdvisor);
-    return SpringTransaction.all().stream().filter(around -> !around.isOver() && !joined.contains(around)).toList();
+    return SpringTransaction.all().stream()
+        .filter(around -> !around.isOver() && !around.isOfHooks() && !joined.contains(around)).toList();
   }
 
   /**
