@@ -30,8 +30,8 @@ impl Name {
         std::thread::spawn(move || {
             for client in listener.incoming() {
                 let client = client.unwrap();
-                let server =
-                    TcpStream::connect(("127.0.0.1", port.load(Ordering::Relaxed))).unwrap();
+                let address = ("127.0.0.1", port.load(Ordering::Relaxed));
+                let Ok(server) = TcpStream::connect(address) else { continue };
                 let ways = [(client.try_clone(), server.try_clone()), (Ok(server), Ok(client))];
                 for (from, to) in ways.map(|(from, to)| (from.unwrap(), to.unwrap())) {
                     std::thread::spawn(move || {

@@ -26,9 +26,9 @@ pub(crate) fn start(
     std::thread::spawn(move || {
         for client in listener.incoming() {
             let (client, decide) = (client.unwrap(), decide.clone());
-            let connect =
-                |port: &u16| BufReader::new(TcpStream::connect(("127.0.0.1", *port)).unwrap());
-            let servers = servers.iter().map(connect).collect();
+            let connect = |port: &u16| TcpStream::connect(("127.0.0.1", *port)).map(BufReader::new);
+            // While a server restarts, the proxy hangs up, and the client connects again.
+            let Ok(servers) = servers.iter().map(connect).collect() else { continue };
             // The thread ends when the client or one of the servers disconnects.
             std::thread::spawn(move || serve(client, servers, &*decide));
         }
