@@ -83,8 +83,9 @@ func (m *Mutex) acquire(ctx context.Context, value *string, tries int, wait time
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	fixed := dropin.FixedExpiry(m.expiry, value).(fencelock.LockOption)
+	ofDropIn := dropin.OfDropIn().(fencelock.LockOption)
 	pace := dropin.PollInterval(wait / time.Duration(max(tries-1, 1))).(fencelock.LockOption)
-	lease, err := client.Lock(limited, m.name, fixed, pace, fencelock.WaitAtMost(wait))
+	lease, err := client.Lock(limited, m.name, fixed, ofDropIn, pace, fencelock.WaitAtMost(wait))
 	switch {
 	case err != nil && limited.Err() != nil && ctx.Err() == nil:
 		return toRedsyncError(fmt.Errorf("%w (the deadline is that of WithTimeoutFactor)", err))

@@ -246,7 +246,7 @@ lock_options! {
     /// Whether the lock is an election's. Its waits have no default timeout, even in a transaction.
     campaign: bool => bool = false;
     /// Whether the lock replaces another library's, and so keeps that library's behaviour: it accepts an
-    /// unsafe server, and no transaction keeps it. `expiry` implies this.
+    /// unsafe server, and no transaction keeps it. `expiry` implies only the latter.
     drop_in: bool => bool = false;
     /// A fixed expiry; 50 ms at least. It turns `renew` off, and makes `ttl` the closest valid TTL.
     /// Abandon the lease after the acquire: from then on the server owns the expiry, and the owner

@@ -233,6 +233,21 @@ fn a_step_back_of_the_clock_does_not_prolong_abandoned_readers() {
 }
 
 #[test]
+fn readers_outlast_evictions_after_a_step_back_of_the_clock() {
+    let stage = with_policy(TestServer::start_with_clock(), "volatile-lru");
+    let client = connect(&stage.url());
+    let reader = client.lock("book").shared(true);
+    let readers = [reader.clone(), reader].map(take);
+    stage.server.set_clock(-DAY_MS);
+    for _ in 0..2 {
+        evict(&stage.server);
+        assert!(!is_free(&client, "book"));
+    }
+    several::release(&readers);
+    assert!(is_free(&client, "book"));
+}
+
+#[test]
 fn free_locks_alone_sweep_the_ledger() {
     let stage = with_policy(TestServer::start_with_clock(), "volatile-lru");
     let client = connect(&stage.url());
@@ -275,9 +290,11 @@ fn a_server_that_evicts_any_key_grants_no_lock_until_it_is_repaired(kind: Kind) 
     let stage = with_policy(TestServer::start(), "allkeys-lru");
     let (client, plain) = (kind.connect(&stage.url()).unwrap(), LockSettings::default());
     let fixed = LockSettings { expiry: Some(Expiry::After(LONG_TTL)), ..plain.clone() };
+    let drop_in = LockSettings { drop_in: true, ..fixed.clone() };
     // Several rounds also reach the connection of the calling thread.
     for _ in 0..20 {
-        client.try_acquire("drop-in", &fixed).unwrap().unwrap().release().unwrap();
+        client.try_acquire("drop-in", &drop_in).unwrap().unwrap().release().unwrap();
+        assert_eq!(client.try_acquire("a", &fixed).err().unwrap().kind(), ErrorKind::Unsupported);
         for refused in
             [client.try_acquire("a", &plain).map(drop), client.acquire("a", &plain).map(drop)]
         {

@@ -31,7 +31,7 @@ var (
 	// PollInterval returns the fencelock.LockOption for the least time between a waiter's polls for a release that sends no
 	// message.
 	PollInterval func(interval time.Duration) any
-	// OfDropIn returns the fencelock.LockOption for a drop-in's lock without a fixed expiry, which accepts an unsafe server.
+	// OfDropIn returns the fencelock.LockOption for a drop-in's lock, which accepts an unsafe server.
 	OfDropIn func() any
 	// Invalid makes a *fencelock.Error of the kind ErrInvalidArgument.
 	Invalid func(message string) error

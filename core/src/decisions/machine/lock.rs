@@ -70,7 +70,7 @@ impl Lock {
         let (options, token) = (&self.options, token.wanting(self.options.mode()));
         let label = if options.label.is_empty() { default_label } else { &options.label };
         let mut claim = Claim::new(self.name.clone(), token, options.ttl_ms(), label.clone());
-        claim.accepts_unsafe_server = options.is_drop_in();
+        claim.accepts_unsafe_server = options.drop_in;
         if let Some(text) = &options.adopt {
             // The text was validated with the options.
             claim.adopts = Detached::parse(text.as_bytes()).ok().map(|text| Arc::new(text.lease));

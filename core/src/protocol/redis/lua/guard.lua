@@ -63,10 +63,10 @@ local function keep(L, F, ends_before)
     return false
   end
   local ends, H = call('PTTL', L) + clock(), side_key(F, 'h')
-  -- After a step back of the clock, L is cut to its TTL, but h keeps the late ends of crashed holders.
+  -- After a step back of the clock, L is cut to its TTL. The late ends in h would rebuild it again and again, so cut those, too.
   if is_shared and (last_end(H) or 0) > ends + 1000 then
-    if call('PTTL', F) == -1 then call('PEXPIRE', F, integer(call('PTTL', L) + RECORD_LIFE)) end
-    return false
+    local late = call('ZRANGE', H, integer((ends + 1) * SLOTS), '+inf', 'BYSCORE', 'WITHSCORES')
+    for i = 1, #late, 2 do call('ZADD', H, integer(ends * SLOTS + late[i + 1] % SLOTS), late[i]) end
   end
   if call('PTTL', F) == -1 and math.abs(ends - (ends_before or 0)) <= 1 then return false end
   -- The record loses its expiry last, so that a failure leaves no key that the ledger does not lead to.
