@@ -180,6 +180,8 @@ pub use base::options::{ClientOptions, DEFAULT_TTL, MAX_NAME_BYTES, MAX_TTL, MIN
 #[doc(hidden)]
 pub use base::options::{LockSettings, OptionValue};
 #[doc(hidden)]
+pub use base::shown_names::has_password;
+#[doc(hidden)]
 pub use base::time_text::split_time;
 pub use base::tls::{Pem, TlsVersion};
 pub use base::url::{URL_VARIABLE, resolve_url};

@@ -6,7 +6,10 @@ use std::sync::LazyLock;
 /// read before [`erase_urls`] overwrites them.
 static SECRETS: LazyLock<Vec<String>> = LazyLock::new(|| {
     let words = std::env::args_os().filter_map(|word| word.into_string().ok());
-    words.map(|word| value_of(&word).to_owned()).filter(|value| has_password(value)).collect()
+    words
+        .map(|word| value_of(&word).to_owned())
+        .filter(|value| fencelock::has_password(value))
+        .collect()
 });
 
 /// Returns a word without its option, as in `--wait=VALUE`, `-w=VALUE` or `-wVALUE`.
@@ -16,14 +19,6 @@ fn value_of(word: &str) -> &str {
         None if word.starts_with('-') => word.get(2..).unwrap_or(word).trim_start_matches('='),
         None => word,
     }
-}
-
-/// Whether a word has a password, as `scheme://user:password@host` or in a parameter.
-pub(crate) fn has_password(word: &str) -> bool {
-    let login = word.split_once(":/").and_then(|(_, rest)| rest.rsplit_once('@'));
-    let mut parameters = word.split(['?', '&', ',', ';', ' ']).skip(1);
-    login.is_some_and(|(login, _)| login.contains(':'))
-        || parameters.any(|it| it.to_ascii_lowercase().starts_with("password="))
 }
 
 /// Replaces each argument with a password that a message quotes.

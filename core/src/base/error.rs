@@ -343,8 +343,10 @@ impl Error {
     /// Adds the lock's name, unless the error already has one, or is about a whole set.
     #[must_use]
     pub(crate) fn at(mut self, lock: &str) -> Self {
-        let shown =
-            || truncate_middle(lock, MAX_SHOWN_NAME_BYTES).unwrap_or_else(|| lock.to_owned());
+        let shown = || {
+            let lock = super::shown_names::shown_name(lock);
+            truncate_middle(lock, MAX_SHOWN_NAME_BYTES).unwrap_or_else(|| lock.to_owned())
+        };
         if !self.0.is_about_set {
             self.0.lock.get_or_insert_with(shown);
         }

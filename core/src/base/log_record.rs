@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::base::error::LossReason;
 use crate::base::options::whole_ms;
+use crate::base::shown_names::shown_name;
 
 /// A log message with its structured fields, not yet written.
 #[derive(Clone, Debug)]
@@ -61,7 +62,8 @@ impl LogRecord {
     }
 
     pub(crate) fn log(&self) {
-        let (lock, reason) = (self.lock.as_deref(), self.reason.map(LossReason::name));
+        let (lock, reason) =
+            (self.lock.as_deref().map(shown_name), self.reason.map(LossReason::name));
         let (fence, held_ms, waited_ms) =
             (self.fence, self.held.map(whole_ms), self.waited.map(whole_ms));
         if self.is_warning {

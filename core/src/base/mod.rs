@@ -22,6 +22,7 @@ pub(crate) mod options;
 pub(crate) mod panics;
 pub(crate) mod platform;
 pub(crate) mod recovery_pause;
+pub(crate) mod shown_names;
 pub(crate) mod sync;
 #[cfg(test)]
 pub(crate) mod test_cost;

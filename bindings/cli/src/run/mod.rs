@@ -174,7 +174,7 @@ impl Run {
         // Install the signal handlers first, so that a signalled run still records its outcome.
         let (sender, events) = signals::events()?;
         Self::check_name_before_separator()?;
-        if crate::arguments::has_password(&self.name) {
+        if fencelock::has_password(&self.name) {
             let what = "the lock's name is a URL with a password, which every client would see; \
                         write fencelock run --url URL NAME -- COMMAND, or set FENCELOCK_URL";
             return Err(Failure::new(USAGE, what));
