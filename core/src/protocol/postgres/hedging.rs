@@ -1,6 +1,6 @@
 //! Hedged requests: a call that a lease depends on is repeated on the other link if it takes long,
-//! and the first link's result counts unless the copy succeeds sooner. A *link* is a connection that
-//! reopens itself. A client has two to its server, the main one and the spare.
+//! or if its own link is down. The first link's result counts unless the copy succeeds. A *link* is a
+//! connection that reopens itself. A client has two to its server, the main one and the spare.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -67,15 +67,31 @@ impl<'a> Links<'a> {
             sleep(delay).await;
             call(second).await
         };
-        tokio::select! {
+        let first_result = tokio::select! {
             biased;
             reply = &mut usual => reply,
             reply = hedged => if reply.is_ok() {
-                *self = Self { first: second, second: Some(first) };
-                reply
+                self.swap(second);
+                return reply;
             } else {
-                usual.await
+                return usual.await;
             },
+        };
+        // A link that is closed gets no copy here, as it would compete with the first for a connection.
+        if first_result.is_ok() || first.is_open() || !second.is_open() {
+            return first_result;
         }
+        // The second link may be dead, too, so most of the time is left for a retry on the first.
+        let copy = tokio::select! {
+            biased;
+            reply = call(second) => reply.ok(),
+            () = sleep(deadline.since(now()) / 4) => None,
+        };
+        copy.inspect(|_| self.swap(second)).map_or(first_result, Ok)
+    }
+
+    /// Makes the `second` link the first.
+    fn swap(&mut self, second: &'a Link) {
+        *self = Self { first: second, second: Some(self.first) };
     }
 }

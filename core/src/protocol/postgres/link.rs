@@ -2,6 +2,7 @@
 //! deadlines.
 
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -64,17 +65,24 @@ pub(super) struct Link {
     context: Arc<LinkContext>,
     listens: bool,
     waiting_since: WaitingSince,
+    is_open: Arc<AtomicBool>,
     task: OnceLock<mpsc::UnboundedSender<Option<QueuedCall>>>,
 }
 
 impl Link {
     /// Creates a link without connecting. Only a link that `listens` sends signals.
     pub(super) fn new(context: Arc<LinkContext>, listens: bool) -> Self {
-        Self { context, listens, waiting_since: WaitingSince::default(), task: OnceLock::new() }
+        let (waiting_since, is_open) = (WaitingSince::default(), Arc::default());
+        Self { context, listens, waiting_since, is_open, task: OnceLock::new() }
     }
 
     pub(super) fn is_main(&self) -> bool {
         self.listens
+    }
+
+    /// Whether the link has a connection that is not known to be broken.
+    pub(super) fn is_open(&self) -> bool {
+        self.is_open.load(Ordering::Relaxed)
     }
 
     /// For how long the call that the link answers next has waited.
@@ -97,7 +105,7 @@ impl Link {
     fn start(&self) -> mpsc::UnboundedSender<Option<QueuedCall>> {
         let (sender, requests) = mpsc::unbounded_channel();
         let (context, listens) = (self.context.clone(), self.listens);
-        let waiting_since = self.waiting_since.clone();
+        let (waiting_since, is_open) = (self.waiting_since.clone(), self.is_open.clone());
         spawn(async move {
             let limit = if listens { MAX_IN_FLIGHT } else { MAX_ON_SPARE };
             let queue = Queue::new(requests, waiting_since, limit);
@@ -105,6 +113,7 @@ impl Link {
                 context,
                 listens,
                 queue,
+                is_open,
                 last_failure: None,
                 has_broken: false,
                 abandoned: None,
@@ -129,6 +138,7 @@ struct Task {
     context: Arc<LinkContext>,
     listens: bool,
     queue: Queue,
+    is_open: Arc<AtomicBool>,
     /// The last connection error, when the next attempt may begin, and the current pause.
     last_failure: Option<(Error, Moment, Duration)>,
     /// Whether the last connection broke.
@@ -185,7 +195,9 @@ impl Task {
             self.queue.unsent.push_front(request);
             pending
         });
+        self.is_open.store(true, Ordering::Relaxed);
         let served = self.serve(&mut connection, &mut info).await;
+        self.is_open.store(false, Ordering::Relaxed);
         // Reset the backoff only if the connection lasted, or reconnects could spin.
         self.last_failure.take_if(|_| now().since(opened) > RECONNECT_PAUSES.1);
         match served {

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::thread;
 use std::time::Duration;
 
@@ -22,6 +22,8 @@ use crate::several::{held, set};
 #[derive(Default)]
 struct Network {
     opened: AtomicUsize,
+    /// Whether new connections are closed at once.
+    is_full: AtomicBool,
     /// Connections with a smaller number pass nothing on, and stay open.
     silent_below: AtomicUsize,
     /// How many more replies to drop. Each drop also closes its connection.
@@ -44,7 +46,10 @@ impl Network {
         let shared = network.clone();
         thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
-                let Ok(server) = TcpStream::connect(("127.0.0.1", port)) else { return };
+                if shared.is_full.load(SeqCst) {
+                    continue;
+                }
+                let Ok(server) = TcpStream::connect(("127.0.0.1", port)) else { continue };
                 let number = shared.opened.fetch_add(1, SeqCst);
                 let copy = |socket: &TcpStream| socket.try_clone().unwrap();
                 for (from, to, answers) in
@@ -185,6 +190,28 @@ fn an_extension_by_token_passes_a_busy_connection() {
     }
     assert!(!busy.is_finished(), "the extensions have waited");
     session.run(&format!("SELECT pg_terminate_backend(pid) {asleep}"));
+}
+
+#[test]
+fn a_renewal_takes_the_spare_connection_if_the_main_one_cannot_be_opened_again() {
+    let stage = Stage::new();
+    let (network, client) = Network::before_port(stage.server.port(), patient());
+    let lease = client.lock("a").ttl(LONG_TTL).acquire().unwrap();
+    let mut session = stage.session();
+    session.run(
+        "CREATE OR REPLACE FUNCTION fencelock.force_release(l text) RETURNS boolean
+         LANGUAGE sql AS 'SELECT true FROM pg_sleep(3600)'",
+    );
+    let asleep = "FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+    let busy = thread::spawn(move || client.force_release("b"));
+    eventually("the connection is busy", || {
+        session.number(&format!("SELECT count(*) {asleep}")) == 1
+    });
+    lease.renew().unwrap();
+    network.is_full.store(true, SeqCst);
+    session.run(&format!("SELECT pg_terminate_backend(pid) {asleep}"));
+    busy.join().unwrap().unwrap_err();
+    lease.renew().unwrap();
 }
 
 #[test]
