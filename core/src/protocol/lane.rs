@@ -126,6 +126,8 @@ pub(crate) enum LaneReport {
     OtherServer,
     /// Locks have moved to another server.
     Moved,
+    /// A proxy has refused a request for several locks.
+    RefusedSet,
     /// A request has failed, and may succeed later.
     Failed,
     /// The server is silent, or is the wrong one. Other connections to it may be unusable, too.

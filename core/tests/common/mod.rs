@@ -119,8 +119,13 @@ impl Stage {
     /// Uses a client until its threads have a connection of their own. If that is slow to open, they
     /// use the engine's meanwhile. No other client may have acquired a lock yet.
     pub(crate) fn await_caller_connection(&self, client: &Client) {
+        self.await_connection_for(client, "warm");
+    }
+
+    /// As [`await_caller_connection`](Self::await_caller_connection), with this lock.
+    pub(crate) fn await_connection_for(&self, client: &Client, lock: &str) {
         eventually("a caller has its own connection", || {
-            client.lock("warm").acquire().unwrap().release().unwrap();
+            client.lock(lock).acquire().unwrap().release().unwrap();
             self.connections_that_ran("evalsha").iter().any(|line| line.contains(" sub=0 "))
         });
     }

@@ -10,6 +10,8 @@ use fencelock::{Error, ErrorKind, Result};
 use crate::common::{
     HANG_LIMIT, LONG_TTL, RENEWED_TTL, Stage, assert_holds_for, eventually, patient,
 };
+use crate::proxy::{self, Action};
+use crate::several;
 
 /// Documented permissions that `run_lifecycle` doesn't need. It fails without any of the others.
 const OPTIONAL_RULES: [&str; 12] = [
@@ -177,6 +179,44 @@ fn a_prefix_keeps_a_user_to_its_own_keys() {
 }
 
 /// After a failed login, the connection must not act as the default user, who may write to database 0.
+/// Connects without a prefix, as a user whose keys must begin with `app:`, or fit the `further` rule.
+fn connect_to_own_keys(stages: &[Stage], port: u16, further: &str) -> Client {
+    for stage in stages {
+        stage.query::<()>(&format!("ACL SETUSER default resetkeys ~app:* ~{{app:* {further}"));
+    }
+    Client::connect_with(&format!("redis://127.0.0.1:{port}"), patient()).unwrap()
+}
+
+#[test]
+fn a_set_is_one_script_if_the_acl_denies_the_watermark() {
+    for (stem, has_lane) in [("app:", true), ("app:{tenant}:", false), ("{app:1}:", false)] {
+        let stages = [Stage::new()];
+        // A caller's own connection checks its server by such a key.
+        let further = if has_lane { "~fl:c:*" } else { "on" };
+        let client = connect_to_own_keys(&stages, stages[0].server.port(), further);
+        if has_lane {
+            stages[0].await_connection_for(&client, "app:warm");
+        }
+        let locks = (0..100).map(|number| client.lock(format!("{stem}{number}")).ttl(LONG_TTL));
+        let try_set = || client.lock_all(locks).try_acquire().unwrap().unwrap();
+        let (_leases, calls) = stages[0].count_script_calls(try_set);
+        assert!(calls <= 2, "{calls} calls for {stem}");
+    }
+}
+
+#[test]
+fn a_narrow_acl_does_not_hide_the_servers_behind_a_proxy() {
+    let stages = [Stage::new(), Stage::new()];
+    let ports = stages.iter().map(|stage| stage.server.port()).collect();
+    let port = proxy::start(ports, |words| match &*words[0] {
+        b"EVAL" | b"EVALSHA" => Action::Pass(usize::from(words[3].contains(&b'1'))),
+        _ => Action::Pass(0),
+    });
+    let client = connect_to_own_keys(&stages, port, "on");
+    let _leases = several::set(&client, "app:0 app:1").try_acquire().unwrap().unwrap();
+    assert_eq!(stages.each_ref().map(|stage| stage.query::<u8>("EXISTS app:0 app:1")), [1, 1]);
+}
+
 #[test]
 fn a_failed_login_never_acquires_as_the_default_user() {
     let stage = Stage::new();

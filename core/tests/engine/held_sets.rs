@@ -1,6 +1,8 @@
 //! A set after its acquire: its handle, its release, and its extension by tokens.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::Duration;
@@ -152,27 +154,69 @@ fn a_lock_that_the_script_fails_for_stops_no_other_release() {
     assert_eq!(stage.query::<u64>("EXISTS a c"), 0);
 }
 
-#[test]
-fn a_server_that_refuses_the_scripts_for_sets_gets_single_requests() {
-    let stage = Stage::new();
-    let port = proxy::start(vec![stage.server.port()], |words| {
+const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+
+/// Connects through a proxy that gives this `refusal` for the scripts of sets, while `refuses` is set.
+fn behind_proxy(stage: &Stage, refusal: &'static str, refuses: Arc<AtomicBool>) -> Client {
+    let port = proxy::start(vec![stage.server.port()], move |words| {
         let key_count = words.get(2).and_then(|word| String::from_utf8_lossy(word).parse().ok());
-        if words[0].starts_with(b"EVAL") && key_count > Some(8_u32) {
-            return Action::Refuse("CROSSSLOT Keys in request don't hash to the same slot");
+        let is_set = words[0].starts_with(b"EVAL") && key_count > Some(8_u32);
+        if is_set && refuses.load(Ordering::SeqCst) {
+            return Action::Refuse(refusal);
         }
         Action::Pass(0)
     });
-    let client = connect_patiently(&format!("redis://127.0.0.1:{port}")).unwrap();
+    connect_patiently(&format!("redis://127.0.0.1:{port}")).unwrap()
+}
+
+#[test]
+fn a_server_that_refuses_the_scripts_for_sets_gets_single_requests() {
+    let stage = Stage::new();
+    let client = behind_proxy(&stage, CROSS_SLOT, Arc::new(AtomicBool::new(true)));
     LeaseSet::new(&acquire(&client, &names(3))).release_with(SetEnd::Release, None).unwrap();
     let locks = take_fixed(&client, 3, None);
     assert_eq!(act(&client, &locks, extend_to(30)), 3);
     stage.query::<()>("DEL n0001");
     assert_eq!(act(&client, &locks, extend_to(50)), 0);
     assert_eq!([tens_left(&client, "n0000"), tens_left(&client, "n0002")], [3, 3]);
-    // A proxy may refuse a request that it has passed on. So the missing lock counts as released, as
-    // it does after a lost response.
-    assert_eq!(act(&client, &locks, TokenAction::Release), 3);
+    assert_eq!(act(&client, &locks, TokenAction::Release), 2);
     assert_eq!(stage.query::<u64>("EXISTS n0000 n0002"), 0);
+}
+
+#[test]
+fn a_loss_is_reported_behind_a_proxy_that_refuses_sets() {
+    const UNKNOWN: &str = "ERR too many keys";
+    for (refusal, has_lane) in [(CROSS_SLOT, false), (UNKNOWN, false), (UNKNOWN, true)] {
+        let stage = Stage::new();
+        let client = behind_proxy(&stage, refusal, Arc::new(AtomicBool::new(true)));
+        if has_lane {
+            stage.await_caller_connection(&client);
+        }
+        let leases = acquire(&client, &names(3));
+        stage.query::<()>("DEL n0001");
+        let error = LeaseSet::new(&leases).release_with(SetEnd::Release, None).unwrap_err();
+        assert_eq!((error.kind(), error.lock()), (ErrorKind::Lost, Some("n0001")), "{error}");
+        assert_eq!(stage.query::<u64>("EXISTS n0000 n0002"), 0);
+    }
+}
+
+#[test]
+fn a_loss_is_reported_if_a_server_gets_shards_while_a_set_is_held() {
+    let (stage, refuses) = (Stage::new(), Arc::new(AtomicBool::new(false)));
+    let client = behind_proxy(&stage, CROSS_SLOT, refuses.clone());
+    let leases = acquire(&client, &names(3));
+    refuses.store(true, Ordering::SeqCst);
+    stage.query::<()>("DEL n0001");
+    let error = LeaseSet::new(&leases).release_with(SetEnd::Release, None).unwrap_err();
+    assert_eq!((error.kind(), error.lock()), (ErrorKind::Lost, Some("n0001")), "{error}");
+}
+
+#[test]
+fn a_try_gets_its_set_behind_a_proxy_that_refuses_keys_of_several_slots() {
+    let stage = Stage::new();
+    let client = behind_proxy(&stage, CROSS_SLOT, Arc::new(AtomicBool::new(true)));
+    stage.await_caller_connection(&client);
+    assert!(set(&client, "a b c").try_acquire().unwrap().is_some());
 }
 
 fn assert_extension_is_all_or_none(client: &Client, count: usize, chosen: Option<&str>) {

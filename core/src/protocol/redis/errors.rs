@@ -362,7 +362,7 @@ pub(super) fn read(error: &ServerError) -> Error {
 
 /// The error for the caller of a script. The server does not undo what a script wrote before it
 /// failed, and a proxy may give any error after it has passed the request on. So the error is
-/// ambiguous, unless our script stopped in time, a key is forbidden, or a cluster's own server
+/// ambiguous, unless our script stopped in time, its keys are refused, or a cluster's own server
 /// redirects the request.
 ///
 /// A request that must run only `once` can't be withdrawn. Its refusal is trusted to mean that
@@ -377,7 +377,7 @@ pub(super) fn from_script(error: &ServerError, peer: Peer, once: bool) -> Error 
         return Error::unavailable(what).maybe_done();
     }
     let is_undone = error.has_any(ERRORS_BEFORE_CHANGES.0, ERRORS_BEFORE_CHANGES.1)
-        || error.denies_key()
+        || error.refuses_keys()
         || peer == Peer::Shard && is_redirect
         || once && error.is_refusal();
     match read(error) {

@@ -46,6 +46,7 @@ impl PushMode {
 
 /// What all commands of one client to one server have in common.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub struct CommandBuilder {
     /// The id by which the server knows the client. In a cluster it has a hash tag in one of the
     /// node's slots, which puts the client's channel on that node.
@@ -56,6 +57,10 @@ pub struct CommandBuilder {
     pub mode: PushMode,
     /// Which locks share a watermark.
     pub watermark: WatermarkScope,
+    /// Whether all locks are known to be on one server, although the ACL denies their watermark.
+    pub is_proved_by_name: bool,
+    /// Whether a proxy has refused a script for several locks on this connection.
+    pub refuses_sets: bool,
     /// The user's own time for which the record of a grant is kept, in ms.
     pub retention_ms: Option<u64>,
     /// Whether the client makes a recovery pause.
@@ -179,6 +184,8 @@ impl CommandBuilder {
             prefix: prefix.into(),
             mode: PushMode::Channel,
             watermark: WatermarkScope::None,
+            is_proved_by_name: false,
+            refuses_sets: false,
             retention_ms: None,
             reclaims: false,
             pause_ends_ms: None,
@@ -224,7 +231,7 @@ impl CommandBuilder {
         call
     }
 
-    fn key_of<'a>(&self, name: &'a str) -> Cow<'a, str> {
+    pub(super) fn key_of<'a>(&self, name: &'a str) -> Cow<'a, str> {
         if self.prefix.is_empty() { name.into() } else { [&self.prefix, name].concat().into() }
     }
 

@@ -65,6 +65,19 @@ pub(super) fn proof_commands(prefix: &str, channel: &str) -> impl Iterator<Item 
     })
 }
 
+/// As [`proof_commands`], for a user whose ACL denies our own keys. These keys begin like that of a
+/// `lock`, so a pattern that allows the lock probably allows them, too.
+pub(super) fn proof_commands_by_name(lock: &str, channel: &str) -> impl Iterator<Item = Command> {
+    // The lock's own hash tag must not end, or all keys would have that tag.
+    let stem = lock.split('}').next().unwrap_or_default();
+    (0..PROOF_TAGS).map(move |tag| {
+        let mut command = Command::new("EVAL");
+        command.arg(PROOF_SCRIPT).arg("2").arg(format!("{stem}{{{tag}}}"));
+        command.arg(format!("{stem}{{w}}")).arg(channel);
+        command
+    })
+}
+
 /// Returns the command that counts a channel's subscribers on the server of one fixed key.
 pub(super) fn count_subscribers(prefix: &str, channel: &str) -> Command {
     let mut command = Command::new("EVAL");

@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::servers::{KnownScripts, is_same_server, moved, why_broken};
+use super::servers::{KnownScripts, NameProof, is_same_server, moved, why_broken};
+use super::sets::may_refuse_set;
 use super::{Operation, RedisProtocol};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
@@ -27,6 +28,7 @@ use crate::protocol::{
 
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct RedisLane {
     connection: ConnectionState<Sent>,
     commands: CommandBuilder,
@@ -39,6 +41,8 @@ pub(crate) struct RedisLane {
     is_cluster_node: bool,
     /// Whether a replica may take over from the server.
     has_replicas: bool,
+    /// Whether the proof of `name_proof.rs` was still open when the lane began.
+    needs_name_proof: bool,
     has_reported_unusable: bool,
     /// The events that `poll_event` has not returned yet.
     events: VecDeque<LaneEvent>,
@@ -69,13 +73,17 @@ impl RedisLane {
                 self.handle_identity(reply);
                 return None;
             }
-            Sent::Attempt { id, claim, queue, .. } if is_redirect => {
-                // Have the grant sent to the engine, as this lane is subscribed at the wrong
-                // server.
-                let claim = Arc::new(Claim { listener: ENGINE, ..Claim::clone(&claim) });
-                LaneEvent::Redirect(id, Request::Attempt { claim, queue })
-            }
-            Sent::Attempt { id, claim, sent, .. } => {
+            Sent::Attempt { id, claim, queue, .. } if is_redirect => redirect(id, &claim, queue),
+            Sent::Attempt { id, claim, queue, sent } => {
+                if let Err(error) = &reply
+                    && claim.further_claims.is_some()
+                    && may_refuse_set(error)
+                {
+                    self.report(LaneReport::RefusedSet);
+                    if !error.is_ambiguous() {
+                        return Some(redirect(id, &claim, queue));
+                    }
+                }
                 let exchange = Exchange::new(sent, now, self.mode, sent.nanos());
                 let answer = reply.and_then(|reply| read_attempt(&claim, exchange, &reply));
                 if self.is_cluster_node
@@ -142,6 +150,13 @@ impl RedisLane {
     }
 }
 
+/// Leaves an attempt to the shared connection. Its grant goes to the engine, as the lane may be
+/// subscribed at another server.
+fn redirect(id: RequestId, claim: &Claim, queue: bool) -> LaneEvent {
+    let claim = Arc::new(Claim { listener: ENGINE, ..claim.clone() });
+    LaneEvent::Redirect(id, Request::Attempt { claim, queue })
+}
+
 /// Returns how lanes close when their server becomes unusable for this reason.
 pub(super) fn closing_for(reason: UnusableReason) -> Closing {
     if reason.keeps_subscription() { Closing::KeepSubscription } else { Closing::Finish }
@@ -150,6 +165,13 @@ pub(super) fn closing_for(reason: UnusableReason) -> Closing {
 impl Lane for RedisLane {
     fn submit(&mut self, id: RequestId, request: Request, deadline: Moment, now: Moment) -> Ticket {
         let (call, sent) = match request {
+            // The shared connection may yet prove that one script can take the set.
+            Request::Attempt { claim, queue }
+                if self.needs_name_proof && claim.further_claims.is_some() =>
+            {
+                self.events.push_back(redirect(id, &claim, queue));
+                return 0;
+            }
             // The shared connection has the error for a server that can't keep a lock.
             Request::Attempt { claim, queue } if !self.commands.refuses(&claim) => (
                 self.commands.acquire(&claim, queue, self.mode),
@@ -282,6 +304,7 @@ impl RedisProtocol {
             connect_timeout: config.connect_timeout,
             is_cluster_node: number != ServerId::ONLY,
             has_replicas: self.topology.has_replicas(),
+            needs_name_proof: server.name_proof != NameProof::Settled,
             has_reported_unusable: false,
             events: VecDeque::new(),
         })
@@ -327,6 +350,7 @@ impl LaneSource for RedisProtocol {
             }
             (LaneReport::OtherServer, Some(server)) => self.servers.follow_move(server, now),
             (LaneReport::Moved, Some(server)) => self.servers.note_moved_slot(server),
+            (LaneReport::RefusedSet, Some(server)) => self.servers.stop_sets(server),
             (LaneReport::Failed, Some(server)) => {
                 if let Some(cluster) = self.topology.cluster_mut() {
                     cluster.note_silence(server, now);

@@ -4,7 +4,8 @@
 
 use super::pause::no_history_error;
 use super::servers::{
-    Connection, HelloHangUp, Link, Sent, Server, ServerEvent, Servers, Spare, is_same_server,
+    Connection, HelloHangUp, Link, NameProof, Sent, Server, ServerEvent, Servers, Spare,
+    is_same_server,
 };
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
@@ -47,6 +48,8 @@ pub(super) struct Opening {
     refused: Option<Error>,
     /// How many commands of the proof of one server have succeeded.
     proofs: usize,
+    /// Whether the ACL has denied a command of that proof.
+    is_proof_denied: bool,
     /// Whether the identity check has found this connection's subscription.
     is_recognizable: bool,
 }
@@ -91,6 +94,7 @@ impl Servers {
             messages_arrive: true,
             refused: None,
             proofs: 0,
+            is_proof_denied: false,
             is_recognizable: false,
         });
     }
@@ -285,6 +289,8 @@ impl Servers {
         entry.are_optionals_unanswered &= sent != last_optional;
         opening.proofs +=
             usize::from(sent == Sent::OneServer && matches!(result, Ok(Reply::Int(1..))));
+        opening.is_proof_denied |= sent == Sent::OneServer
+            && result.as_ref().is_err_and(|error| error.kind() == ErrorKind::Denied);
         opening.is_recognizable |=
             sent == Sent::Identity && result.as_ref().ok().and_then(is_same_server) == Some(true);
         opening.note(match sent {
@@ -351,6 +357,7 @@ impl Servers {
             messages,
             is_reconnect,
             proofs,
+            is_proof_denied,
             is_recognizable,
             refused,
             has_sent_optionals,
@@ -371,6 +378,9 @@ impl Servers {
         if proofs == PROOF_TAGS {
             server.commands.watermark = WatermarkScope::Server;
         }
+        let wants_proof = is_proof_denied && !server.commands.is_proved_by_name;
+        server.name_proof = if wants_proof { NameProof::Wanted } else { NameProof::Settled };
+        server.commands.refuses_sets = false;
         if server_id != ServerId::ONLY {
             self.watch_idleness(now);
         }

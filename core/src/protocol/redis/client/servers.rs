@@ -5,6 +5,7 @@ mod disconnect;
 mod identity;
 mod idle;
 mod lanes;
+mod name_proof;
 mod pacing;
 mod proxy;
 mod retiring;
@@ -16,6 +17,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 pub(super) use self::identity::{is_same_server, moved};
+pub(super) use self::name_proof::NameProof;
 use self::pacing::Pacing;
 pub(super) use self::proxy::HelloHangUp;
 use self::retiring::Retired;
@@ -65,6 +67,8 @@ pub(super) enum ServerEvent {
     },
     /// A server that was full has accepted the subscription.
     Resubscribed,
+    /// The sets that have waited for the proof of `name_proof.rs` can be sent.
+    NameProofEnded,
     /// Open the server again, after looking up its address.
     Reopen {
         server: ServerId,
@@ -130,6 +134,8 @@ pub(super) enum Sent {
     ByScript,
     /// A part of the proof that all locks are on one server.
     OneServer,
+    /// A part of that proof with keys like a lock's.
+    NameProof,
     /// Checks whether the server may evict locks. `Regions` checks for an Active-Active database.
     Memory,
     Regions,
@@ -179,6 +185,7 @@ pub(super) struct Server {
     pub(super) is_known: bool,
     /// Whether the server has reported that it belongs to no cluster.
     pub(super) is_standalone: bool,
+    pub(super) name_proof: NameProof,
     /// Hash tags for the message tests. Behind a proxy, their keys may be on other servers than the
     /// client's channel.
     pub(super) test_tags: Vec<String>,
@@ -283,6 +290,7 @@ impl Server {
             resp2: config.url.resp2,
             is_known: false,
             is_standalone: false,
+            name_proof: NameProof::Settled,
             test_tags: TEST_TAGS.map(str::to_owned).to_vec(),
             hello_hang_up: HelloHangUp::Unknown,
             should_retry_opening: false,
@@ -372,6 +380,14 @@ impl Servers {
         if let Some(server) = self.all.get_mut(&number) {
             server.failed_over_at = now;
             server.history.has_taken_over = true;
+        }
+    }
+
+    /// Makes each lock of a set take a script of its own, until the server is opened again.
+    pub(super) fn stop_sets(&mut self, number: ServerId) {
+        let Some(server) = self.all.get_mut(&number) else { return };
+        if !std::mem::replace(&mut server.commands.refuses_sets, true) {
+            self.renew_lanes(number);
         }
     }
 
@@ -675,6 +691,9 @@ impl Servers {
                 }
                 Event::Answer(Sent::Replicating(step), reply) => {
                     self.handle_replication_reply(number, step, reply, now);
+                }
+                Event::Answer(Sent::NameProof, reply) => {
+                    self.handle_name_proof(server, number, &reply);
                 }
                 // These events would continue the opening on a connection that is about to be
                 // closed.

@@ -29,6 +29,11 @@ fn may_send_apart(request: &Request, error: &Error) -> bool {
         && (!error.is_ambiguous() || request.expiries().iter().all(|one| one.is_idempotent()))
 }
 
+/// Whether this is an unknown error, which a proxy may give for each script with several locks.
+pub(super) fn may_refuse_set(error: &Error) -> bool {
+    error.kind() == ErrorKind::Backend && error.is_retryable()
+}
+
 impl Pending {
     /// The operation's request, if it can be divided into one for each of its locks.
     fn divisible(&self) -> Option<&Request> {
@@ -47,6 +52,36 @@ impl RedisProtocol {
         self.servers.commands(server).is_some_and(|(commands, _)| {
             commands.pause_ends_ms.is_none() && commands.shares_server(lock, other)
         })
+    }
+
+    /// Whether an operation is the attempt at a set, and has to wait for `name_proof.rs`.
+    pub(super) fn awaits_name_proof(&mut self, number: u64, server: ServerId) -> bool {
+        let Some(Pending { operation, times, .. }) = self.pending.get(&number) else {
+            return false;
+        };
+        let Operation::Request(Request::Attempt { claim, .. }) = operation else { return false };
+        claim.further_claims.is_some()
+            && self.servers.awaits_name_proof(server, &claim.name, *times)
+    }
+
+    /// Handles the error of an operation, and returns whether that was sent again.
+    ///
+    /// A proxy's [refusal of a set](may_refuse_set) usually leaves open whether the script has run, which
+    /// would hide the loss of a lease from its release. So later sets are sent apart.
+    pub(super) fn handle_set_error(&mut self, number: u64, error: &Error, now: Moment) -> bool {
+        let Some(pending) = self.pending.get_mut(&number) else { return false };
+        let Operation::Request(request) = &pending.operation else { return false };
+        let is_set = pending.divisible().is_some()
+            || matches!(request, Request::Attempt { claim, .. } if claim.further_claims.is_some());
+        if !(is_set && may_refuse_set(error)) {
+            return false;
+        }
+        self.servers.stop_sets(pending.route.server.unwrap_or(ServerId::ONLY));
+        let is_resent = !error.is_ambiguous() && !std::mem::replace(&mut pending.is_retried, true);
+        if is_resent {
+            self.send(number, now);
+        }
+        is_resent
     }
 
     /// Divides an operation that is about to be sent, if one script can't serve all of its locks.

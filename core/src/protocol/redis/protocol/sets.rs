@@ -25,7 +25,8 @@ impl CommandBuilder {
     /// only shared by keys that are known to be on one server.
     pub(crate) fn shares_server(&self, lock: &str, other: &str) -> bool {
         match self.watermark {
-            WatermarkScope::None => false,
+            _ if self.refuses_sets => false,
+            WatermarkScope::None => self.is_proved_by_name,
             WatermarkScope::Server => true,
             WatermarkScope::Slot => slot_of(&self.key_of(lock)) == slot_of(&self.key_of(other)),
         }

@@ -1,6 +1,6 @@
 //! Tracks each server's group of lanes, and ends it when the server becomes suspect.
 
-use super::{Connection, Moment, ServerEvent, Servers, UnusableReason};
+use super::{Connection, Moment, ServerEvent, Servers, UnusableReason, broken};
 use crate::base::ids::{Id, ServerId};
 use crate::base::log::log;
 use crate::protocol::lane::{Closing, LaneEnd, LaneGroup};
@@ -36,6 +36,12 @@ impl Servers {
         for group in earlier.into_iter().chain(current) {
             self.events.push_back(ServerEvent::EndLanes(group, end.clone()));
         }
+    }
+
+    /// Replaces a server's lanes, as their copies of its command builder are out of date.
+    pub(super) fn renew_lanes(&mut self, number: ServerId) {
+        let why = broken("it was replaced by one with newer settings");
+        self.end_lanes(number, &LaneEnd { why, how: Closing::Finish });
     }
 
     /// Gives up all connections to a server, because one of them is unusable. Each of the others
