@@ -9,7 +9,7 @@
 
 mod common;
 
-use std::process::{Command, exit};
+use std::process::{Command, Output, exit};
 use std::time::Duration;
 
 use crate::common::{HANG_LIMIT, LONG_TTL, Stage, eventually};
@@ -17,11 +17,16 @@ use fencelock::blocking::Client;
 
 const URL: &str = "FENCELOCK_EXIT_TEST";
 
-/// Runs a test of this file in a child process, and returns its exit code.
-fn run_alone(test: &str, stage: &Stage) -> Option<i32> {
+/// Runs a test of this file in a child process.
+fn output_of(test: &str, stage: &Stage) -> Output {
     let mut program = Command::new(std::env::current_exe().unwrap());
     program.args([test, "--exact", "--nocapture"]).env(URL, stage.url());
-    program.output().unwrap().status.code()
+    program.output().unwrap()
+}
+
+/// As [`output_of`], and returns the exit code.
+fn run_alone(test: &str, stage: &Stage) -> Option<i32> {
+    output_of(test, stage).status.code()
 }
 
 #[test]
@@ -34,6 +39,21 @@ fn exit_releases_leases_that_are_never_dropped() {
     let stage = Stage::new();
     assert_eq!(run_alone("exit_releases_leases_that_are_never_dropped", &stage), Some(3));
     eventually("the lock is free", || stage.is_clean("a"));
+}
+
+#[test]
+fn exit_says_how_many_locks_it_leaves() {
+    if let Ok(url) = std::env::var(URL) {
+        let client = Client::connect(&url).unwrap();
+        std::mem::forget(["a", "b"].map(|name| client.lock(name).ttl(LONG_TTL).acquire().unwrap()));
+        let mut admin = redis::Client::open(url).unwrap().get_connection().unwrap();
+        redis::cmd("CLIENT").arg(&["PAUSE", "300000", "WRITE"]).exec(&mut admin).unwrap();
+        exit(3);
+    }
+    let stage = Stage::new();
+    let errors = output_of("exit_says_how_many_locks_it_leaves", &stage).stderr;
+    let errors = String::from_utf8_lossy(&errors);
+    assert!(errors.contains("confirmed the release of 2 locks"), "{errors}");
 }
 
 #[test]

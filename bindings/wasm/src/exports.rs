@@ -69,7 +69,10 @@ export! {
         let now = moment(now);
         let step = with_group(group, |group| Some((group.step(are_held != 0, now), group.wait(now))));
         let Some((step, wait)) = step else { unreachable!("the host has forgotten this group") };
-        with(|instance| instance.respond_with_record(Record::step(step, wait)))
+        with(|instance| match step {
+            Ok(step) => instance.respond_with_record(Record::step(step, wait)),
+            Err(error) => instance.respond(Err(error)),
+        })
     }
     fn group_accept(group: u32, are_held: i32, now: f64) -> i32 {
         with_group(group, |group| group.accept(are_held != 0, moment(now)).into())

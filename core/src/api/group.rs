@@ -31,7 +31,7 @@ impl Group {
         loop {
             // A loss matters only at the end, and a check at each step would take quadratic time.
             let are_held = taken < leases.len() || leases.iter().flatten().all(Lease::is_held);
-            match self.steps.step(are_held, Moment::now()) {
+            match self.steps.step(are_held, Moment::now())? {
                 Step::Take(at) => {
                     let lock = at.checked_sub(1).map_or(&self.first, |at| &self.first.others[at]);
                     let lease = lock.acquire_alone(self.steps.params()).await;

@@ -220,6 +220,12 @@ impl Client {
         self.phase == Phase::Closed
     }
 
+    /// How many releases of a close the server has not confirmed.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn unreleased_count(&self) -> usize {
+        self.machine.unreleased_count()
+    }
+
     /// Handles what has happened on a shared connection.
     pub(crate) fn handle(&mut self, input: Input<'_>, now: Moment) {
         self.now = now;

@@ -34,6 +34,17 @@ pub(crate) fn timed_out(waited: Duration) -> Error {
     )
 }
 
+/// The error of a set of `count` locks, whose time was up after it had `taken` some of them. A try
+/// gets no `AcquireTimeout`, as that would report the set as taken.
+pub(super) fn set_timed_out(taken: usize, count: usize, waited: Duration, is_try: bool) -> Error {
+    let what = format!(
+        "not acquired in {} s, which was only enough for {taken} of the set's {count} locks",
+        seconds(waited)
+    );
+    let kind = if is_try { ErrorKind::Unavailable } else { ErrorKind::AcquireTimeout };
+    Error::new(kind, what, "acquire the set with a longer timeout, or take fewer locks together")
+}
+
 pub(super) fn obstacle_error(obstacle: Obstacle, waited: Duration, now: Moment) -> Error {
     let (why, advice) = match obstacle {
         Obstacle::Lease => return timed_out(waited),

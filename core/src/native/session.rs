@@ -376,8 +376,13 @@ impl Session {
 }
 
 impl ProcessClient for Session {
-    fn close(self: Arc<Self>) -> Boxed<'static, ()> {
-        Box::pin(self.close_within(Duration::ZERO))
+    fn close(self: Arc<Self>, timeout: Duration) -> Boxed<'static, usize> {
+        Box::pin(async move {
+            let was_closed = self.state().client.is_closed();
+            // The count below covers a close that has not ended.
+            let _ = tokio::time::timeout(timeout, self.clone().close_within(Duration::ZERO)).await;
+            if was_closed { 0 } else { self.state().client.unreleased_count() }
+        })
     }
 
     fn release_all_without_waiting(self: Arc<Self>) {

@@ -49,7 +49,11 @@ impl Group {
     }
 
     /// Returns the next step. `are_held` says whether all leases taken so far are still held.
-    pub fn step(&mut self, are_held: bool, now: Moment) -> Step {
+    ///
+    /// # Errors
+    ///
+    /// `Lost` if a lease has ended in several rounds. The host then releases the others.
+    pub fn step(&mut self, are_held: bool, now: Moment) -> Result<Step> {
         self.0.step(are_held, now)
     }
 

@@ -3,6 +3,7 @@
 //! never drops a static, C frees nothing, and background releases die with the engine's thread.
 
 use std::cell::Cell;
+use std::io::Write;
 use std::panic::catch_unwind;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Weak};
@@ -11,17 +12,21 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 
 use crate::base::Boxed;
+use crate::base::count_text::counted;
 use crate::base::sync::Mutex;
 use crate::process::fork::{self, ProcessLocal};
 use crate::process::{engine, system};
 
 /// The longest delay of process exit. A client gives up on a silent server after 1 s.
 const EXIT_TIMEOUT: Duration = Duration::from_millis(1200);
+/// The part of [`EXIT_TIMEOUT`] for the releases. The rest is for the warning about those that are left.
+const RELEASE_TIMEOUT: Duration = Duration::from_millis(1100);
 
 /// The operations that the process performs on each of its clients.
 pub(crate) trait ProcessClient: Send + Sync {
-    /// Closes the client, and so releases its leases.
-    fn close(self: Arc<Self>) -> Boxed<'static, ()>;
+    /// Closes the client, and so releases its leases. Returns how many releases are unconfirmed after
+    /// the `timeout`. A client that was closed before has logged those itself, and returns 0.
+    fn close(self: Arc<Self>, timeout: Duration) -> Boxed<'static, usize>;
 
     /// Sends a release for every lease, and does not wait for the responses.
     fn release_all_without_waiting(self: Arc<Self>);
@@ -124,6 +129,18 @@ pub fn close_at_end() {
     let _ = catch_unwind(close_all);
 }
 
+/// Writes to standard error, as the program's logger may be gone by now, like its interpreter.
+fn warn_of_unreleased(count: usize) {
+    let locks = counted(count, "lock");
+    // The process ends anyway, so a failed write needs no handling.
+    let _ = writeln!(
+        std::io::stderr(),
+        "fencelock: the process exits before the server has confirmed the release of {locks}. \
+         Those may stay taken until their TTL ends; to give a slow server more time, close the \
+         client first"
+    );
+}
+
 fn close_all() {
     let Some(registry) = REGISTRY.load_full().filter(|registry| registry.get().is_some()) else {
         return;
@@ -140,9 +157,15 @@ fn close_all() {
     engine::spawn(async move {
         let mut closing = tokio::task::JoinSet::new();
         for client in upgrade_all(&registry) {
-            closing.spawn(client.close());
+            closing.spawn(client.close(RELEASE_TIMEOUT));
         }
-        while closing.join_next().await.is_some() {}
+        let mut unreleased = 0;
+        while let Some(count) = closing.join_next().await {
+            unreleased += count.unwrap_or(0);
+        }
+        if unreleased > 0 {
+            warn_of_unreleased(unreleased);
+        }
         *notifier.0.lock() = true;
         notifier.1.notify_one();
     });

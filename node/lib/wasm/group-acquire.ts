@@ -91,6 +91,9 @@ export class GroupAcquire {
         const areHeld = this.#held.size < this.locks.length ? 1 : this.#areHeld();
         const next = runner.query((wasm, now) => {
             const at = wasm.group_step(number, areHeld, now);
+            if (runner.instance.isFailure(at)) {
+                return runner.instance.readFailure(at);
+            }
             const view = runner.instance.viewRecord(at);
             return {
                 step: view.getUint32(at + Field.DETAIL, true),
@@ -98,8 +101,8 @@ export class GroupAcquire {
                 wait: view.getFloat64(at + Field.NUMBER, true),
             };
         }, undefined);
-        if (next === undefined) {
-            this.#fail(trapFailure());
+        if (next === undefined || !("step" in next)) {
+            this.#fail(next ?? trapFailure());
         } else if (next.step === Step.TAKE) {
             const { position, wait } = next;
             const lock = this.locks[position] as Lock;

@@ -476,6 +476,56 @@ fn a_call_keeps_its_time_limit_behind_one_without_a_response() {
 }
 
 #[test]
+fn a_close_sends_a_release_that_waits_for_its_turn_once_the_grace_period_ends() {
+    let mut test = Test::new(LaneUser::Loop(LoopId(1)));
+    renew_by_token(&mut test);
+    release_by_token(&mut test);
+    test.start(Command::Close(Duration::from_millis(100)), Route::Background);
+    assert!(matches!(test.shared()[..], [Request::Extend { .. }]));
+    test.advance(100);
+    let shared = test.shared();
+    assert!(matches!(shared[..], [Request::Extend { .. }, Request::Release { .. }]), "{shared:?}");
+    #[cfg(feature = "model")]
+    test.client.check_invariants().unwrap();
+}
+
+#[test]
+fn a_holders_calls_pass_the_acquire_of_a_large_set_and_keep_their_own_order() {
+    let mut test = Test::new(LaneUser::Loop(LoopId(1)));
+    test.client.order.note_drop_in();
+    // The set is larger than the backend's largest request.
+    let lock = |name: char| Lock::single(name.to_string().into(), LockOptions::default());
+    let set = lock('a').and(('b'..='z').map(lock).map(Arc::new).collect(), (0..26).collect());
+    let params = AcquireParams::new(WaitLimit::Once(Duration::MAX), true, test.now);
+    test.start(Command::Acquire(&Arc::new(set), params), LOOP);
+    try_each(&mut test, &["a"]);
+    renew_by_token(&mut test);
+    release_by_token(&mut test);
+    assert!(matches!(test.shared()[..], [Request::Extend { .. }]));
+    assert_eq!(test.script.lock().on_lane.len(), 1, "the release has passed the extension");
+
+    let (id, renewal) = test.script.lock().shared.pop().unwrap();
+    let response = Ok(Response::Extended(vec![(renewal.renewed()[0].clone(), Ok(None))]));
+    test.script.lock().events.push_back(Event::Response { id, response, is_last: true });
+    test.outputs();
+    let sent: Vec<_> = test.script.lock().on_lane.iter().map(|(_, it)| it.clone()).collect();
+    assert!(matches!(sent[..], [Request::Attempt { .. }, Request::Release { .. }]), "{sent:?}");
+}
+
+#[test]
+fn a_close_sends_a_release_that_was_too_late_for_its_timeout() {
+    let mut test = with_small_window();
+    try_each(&mut test, &["b", "c", "a"]);
+    release_by_token(&mut test);
+    let id = *test.client.flow.all_queued().first().unwrap();
+    let queued = test.client.flow.remove(id).unwrap();
+    assert!(queued.request.is_release());
+    test.client.flow.park(id, queued);
+    test.start(Command::Close(Duration::ZERO), Route::Background);
+    assert!(test.shared().iter().any(Request::is_release));
+}
+
+#[test]
 fn a_set_waits_for_earlier_calls_on_two_connections() {
     let mut test = Test::new(LaneUser::Loop(LoopId(1)));
     test.client.order.note_drop_in();

@@ -23,6 +23,8 @@
 //!
 //! These are not promised:
 //! - A request that is retried has lost its place.
+//! - A holder's calls pass an acquire of several requests, and the acquires behind it.
+//! - When the grace period of a close has ended, a release waits for no earlier call.
 //! - Inspections, forced releases and renewals have no turn. A program has to await them.
 //! - Without a drop-in, a request on a lane has no turn. A later call that takes the shared connection,
 //!   as for a full window or a set, can overtake it.

@@ -6,7 +6,9 @@
 //! on the same connection, and needs no further request. Otherwise it waits for the end of that call.
 //!
 //! A call on a set may take several requests. Each part of a release or an extension has a turn on its
-//! own locks, and a drop-in's acquire has one turn on all of its locks.
+//! own locks, and a drop-in's acquire has one turn on all of its locks. That turn can last long enough
+//! for a lease to expire. So a holder's calls pass it, and the acquires that wait for it: those are on
+//! a [`Track`] of their own.
 //!
 //! A call loses its turn when it is retried or cancelled, except a drop-in's release or extension of a
 //! set. An attempt in a backlog has no turn, as a later release must not wait for the whole backlog.
@@ -41,8 +43,9 @@ pub(in crate::client) struct Turns {
     /// The turns of each call that releases or extends a set by its owner tokens. They last until the
     /// call ends, as the failure of one part makes the call undo the others.
     by_token_set: Numbered<CallId, Vec<RequestId>>,
-    /// The latest turn on each lock, for each route. Callers with the same route share their turns.
-    latest: Unhashed<FxHashMap<(Route, Arc<str>), RequestId>>,
+    /// The latest turn on each lock, for each route and track. Callers with the same route share their
+    /// turns.
+    latest: Unhashed<FxHashMap<(Route, Track, Arc<str>), RequestId>>,
     /// The deadlines of the requests that wait for their turn.
     deadlines: BTreeSet<(Moment, RequestId)>,
     /// The turns that may have come, as one ahead of them has changed.
@@ -57,15 +60,36 @@ struct Turn {
     request: Request,
     extent: Extent,
     route: Route,
+    track: Track,
     stage: Stage,
     /// Whether the window was full when the request could have followed an earlier one on a lane. It
     /// then joins the backlog after that one's response. Later calls follow it into the backlog.
     /// There a release or an extension can pass many attempts, whereas turns are strictly in order.
     needs_backlog: bool,
-    /// The previous turn on each of its locks, until the request is sent.
+    /// The previous turns on its locks, until the request is sent.
     ahead: Vec<RequestId>,
     /// The turns that have waited for this one.
     behind: Vec<RequestId>,
+}
+
+/// Which later calls wait for a turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Track {
+    /// All later calls on its locks.
+    Common,
+    /// Only acquires. The turn is that of an acquire of several requests, or of one behind such a turn.
+    Acquires,
+}
+
+impl Track {
+    /// The tracks on which the call with this first request waits for earlier ones.
+    fn ahead_of(request: &Request) -> &'static [Self] {
+        if matches!(request, Request::Attempt { .. }) {
+            &[Self::Common, Self::Acquires]
+        } else {
+            &[Self::Common]
+        }
+    }
 }
 
 /// How much of its call a first request is.
@@ -189,15 +213,28 @@ impl Turns {
         self.deadlines.first().map_or(Moment::NEVER, |(deadline, _)| *deadline)
     }
 
-    /// Whether an earlier call on this route has a turn on any lock of this request.
+    /// Whether this request has to wait for the turn of an earlier call on its route.
     pub(in crate::client) fn has_earlier_call(
         &self,
         request: &Request,
         extent: &Extent,
         route: Route,
     ) -> bool {
-        let has_turn = |lock: &Arc<str>| self.latest.contains_key(&(route, lock.clone()));
-        !self.is_empty() && locks_of(request, extent).any(has_turn)
+        !self.is_empty() && self.previous_turns(request, extent, route).next().is_some()
+    }
+
+    /// The latest turns on a request's locks that it has to wait for. A turn can occur repeatedly.
+    fn previous_turns<'a>(
+        &'a self,
+        request: &'a Request,
+        extent: &'a Extent,
+        route: Route,
+    ) -> impl Iterator<Item = (Track, RequestId)> {
+        locks_of(request, extent).flat_map(move |lock| {
+            Track::ahead_of(request).iter().filter_map(move |&track| {
+                Some((track, *self.latest.get(&(route, track, lock.clone()))?))
+            })
+        })
     }
 
     /// Keeps a call's first request until its turn is [`ready`](Self::ready).
@@ -216,19 +253,25 @@ impl Turns {
         route: Route,
         stage: Stage,
     ) {
+        let previous: Vec<_> = self.previous_turns(&request, &extent, route).collect();
+        let is_slow = matches!(extent, Extent::FirstOf(_))
+            || previous.iter().any(|&(track, _)| track == Track::Acquires);
+        let track = if is_slow { Track::Acquires } else { Track::Common };
         let mut ahead = Vec::new();
-        for lock in locks_of(&request, &extent) {
+        for (_, previous) in previous {
             // Several locks of a set can have the same previous turn, which is linked only once.
-            if let Some(previous) = self.latest.insert((route, lock.clone()), id)
-                && let Some(turn) = self.all.get_mut(&previous)
+            if let Some(turn) = self.all.get_mut(&previous)
                 && turn.behind.last() != Some(&id)
             {
                 turn.behind.push(id);
                 ahead.push(previous);
             }
         }
-        let turn =
-            Turn { request, extent, route, stage, needs_backlog: false, ahead, behind: Vec::new() };
+        for lock in locks_of(&request, &extent) {
+            self.latest.insert((route, track, lock.clone()), id);
+        }
+        let (needs_backlog, behind) = (false, Vec::new());
+        let turn = Turn { request, extent, route, track, stage, needs_backlog, ahead, behind };
         self.all.insert(id, turn);
     }
 
@@ -268,6 +311,17 @@ impl Turns {
         }
         let outgoing = Outgoing { id, request: turn.request.clone(), deadline, sender };
         Some(Ready { outgoing, route: turn.route, ahead, needs_backlog: turn.needs_backlog })
+    }
+
+    /// Returns the releases that wait for their turn, the oldest first.
+    pub(in crate::client) fn unsent_releases(&self) -> Vec<Outgoing> {
+        let release = |(&id, turn): (&RequestId, &Turn)| match turn.stage {
+            Stage::Unsent { sender, deadline } if turn.request.is_release() => {
+                Some(Outgoing { id, request: turn.request.clone(), deadline, sender })
+            }
+            _ => None,
+        };
+        self.all.iter().filter_map(release).collect()
     }
 
     /// Notes that a [`Ready`] request has found no room behind the requests on a lane.
@@ -366,7 +420,7 @@ impl Turns {
             return impossible!("a turn is removed twice");
         };
         for lock in locks_of(&turn.request, &turn.extent) {
-            let key = (turn.route, lock.clone());
+            let key = (turn.route, turn.track, lock.clone());
             if self.latest.get(&key) == Some(&id) {
                 self.latest.remove(&key);
             }

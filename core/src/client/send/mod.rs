@@ -238,6 +238,7 @@ impl Client {
                 Action::Cancel { request_id, reply_to } => {
                     self.cancel_attempt(request_id, reply_to);
                 }
+                Action::SendReleases => self.send_waiting_releases(),
                 Action::Shutdown { until } => {
                     self.phase = Phase::Flushing(until);
                     self.needs_poll = true;
@@ -294,6 +295,15 @@ impl Client {
             _ if self.settings.is_file => {}
             _ if self.give_up_request(id) => self.respond(id, Ok(Response::Unsent)),
             _ => self.queue(Submission::Cancel(id)),
+        }
+    }
+
+    /// Sends the releases that wait for their turn, as a close may end before that comes.
+    fn send_waiting_releases(&mut self) {
+        for outgoing in self.order.turns.unsent_releases() {
+            let (id, deadline) = (outgoing.id, outgoing.deadline);
+            let path = self.send(outgoing, Route::Background);
+            self.order.note_sent_in_turn(id, deadline, path);
         }
     }
 

@@ -30,6 +30,8 @@ pub(crate) enum Action {
     },
     /// Cancel this attempt, on its own connection. The result of the cancel goes to `reply_to`.
     Cancel { request_id: u64, reply_to: ReplyTo },
+    /// Send the releases that wait behind earlier calls, as the grace period of a close has ended.
+    SendReleases,
     /// Close every connection, then call
     /// [`Machine::handle_shutdown`](super::Machine::handle_shutdown).
     Shutdown { until: Moment },

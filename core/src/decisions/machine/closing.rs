@@ -4,12 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::token_calls::TokenCall;
+use super::background_jobs::BackgroundJobs;
+use super::numbered::Numbered;
+use super::token_calls::{TokenCall, TokenCallId};
 use super::{Action, Machine};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason};
 use crate::base::ids::CallId;
 use crate::base::log_record::LogRecord;
+use crate::base::unhashed::Unhashed;
 
 /// How long closing waits for the server after the grace period, or after its last release.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,12 +34,23 @@ fn unreleased_warnings<'a>(mut locks: impl Iterator<Item = &'a Arc<str>>) -> Vec
     warnings
 }
 
+/// The locks whose release the server has not confirmed.
+fn unreleased<'a>(
+    jobs: &'a BackgroundJobs,
+    token_calls: &'a Numbered<TokenCallId, TokenCall>,
+) -> impl Iterator<Item = &'a Arc<str>> {
+    let by_token = token_calls.values().filter(|call| call.is_release());
+    jobs.unreleased().chain(by_token.map(|call| &call.name))
+}
+
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 pub(super) struct Closing {
     stage: CloseStage,
     /// The `close` calls that wait for the client to be closed.
     calls: Vec<CallId>,
+    /// How many releases were unconfirmed when the close stopped waiting for them.
+    unreleased_count: Unhashed<usize>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -83,7 +97,8 @@ impl Machine {
                 *before = until.min(*before);
             }
         } else {
-            self.closing = Some(Closing { stage: CloseStage::Grace { until }, calls: vec![call] });
+            let (stage, calls) = (CloseStage::Grace { until }, vec![call]);
+            self.closing = Some(Closing { stage, calls, unreleased_count: Unhashed(0) });
             self.end_waits();
         }
     }
@@ -102,6 +117,13 @@ impl Machine {
         {
             *until = (answered_at + CLOSE_TIMEOUT).max(*until).min(*limit);
         }
+    }
+
+    /// How many releases of a close the server has not confirmed so far, or did not confirm in time.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn unreleased_count(&self) -> usize {
+        let pending = unreleased(&self.background_jobs, &self.token_calls).count();
+        self.closing.as_ref().map_or(0, |closing| pending.max(*closing.unreleased_count))
     }
 
     fn end_waits(&mut self) {
@@ -131,6 +153,8 @@ impl Machine {
             CloseStage::Grace { until } if now >= until || is_drained => {
                 let (until, limit) = (now + CLOSE_TIMEOUT, now + MAX_RELEASE_TIME);
                 closing.stage = CloseStage::Releasing { until, limit };
+                self.actions.push_back(Action::SendReleases);
+                self.retry_releases_now();
                 for lease in self.leases.held() {
                     self.mark_lost(lease, LossReason::Closed);
                     self.release_unawaited(lease);
@@ -140,7 +164,9 @@ impl Machine {
                 if now >= until || !(has_requests_in_flight || self.background_jobs.is_busy()) =>
             {
                 closing.stage = CloseStage::Disconnecting;
-                self.log_records.extend(unreleased_warnings(self.background_jobs.unreleased()));
+                let unreleased = || unreleased(&self.background_jobs, &self.token_calls);
+                *closing.unreleased_count = unreleased().count();
+                self.log_records.extend(unreleased_warnings(unreleased()));
                 for lease in self.background_jobs.unreleased_leases() {
                     self.end_release_wait(lease, Err(Error::closed()));
                 }

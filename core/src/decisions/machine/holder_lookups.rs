@@ -30,6 +30,13 @@ pub(super) enum HolderLookup {
     Found(Arc<Inspection>),
 }
 
+impl HolderLookup {
+    /// Whether the lookup has shown a lock that nobody holds or waits for.
+    pub(super) fn has_found_none(&self) -> bool {
+        matches!(self, Self::Found(seen) if seen.holders.is_empty() && seen.waiters == 0)
+    }
+}
+
 impl PendingAcquire {
     /// Whether a taken lock ends this acquire with an error that the program sees. A drop-in's
     /// single attempt and a periodic job only report that they did not get the lock.

@@ -22,9 +22,9 @@ use crate::base::token::Token;
 use crate::base::unhashed::Unhashed;
 use crate::decisions::attempt::WaitLimit;
 use crate::decisions::done_markers::MarkerRetries;
-use crate::decisions::group::{Step, limit_after_restart};
+use crate::decisions::group::{Step, count_lost_round, limit_after_restart};
 use crate::decisions::replica_tries::{self, ReplicaBackoff, too_few_replicas};
-use crate::decisions::timeouts::timed_out;
+use crate::decisions::timeouts::{set_timed_out, timed_out};
 
 /// A single attempt, limited only by the client's response timeout.
 pub(crate) const ONCE: WaitLimit = WaitLimit::Once(Duration::MAX);
@@ -59,6 +59,10 @@ pub(super) struct PendingAcquire {
     pub(super) supersedes: Option<Arc<str>>,
     /// The leases acquired so far, in acquisition order.
     pub(super) taken: Vec<LeaseId>,
+    /// When the last lease was added to `taken`.
+    last_grant_at: Unhashed<Moment>,
+    /// How often the acquire has had all locks, but one of the leases had ended.
+    pub(super) lost_rounds: u8,
     /// Whether an attempt may request the next locks, too.
     pub(super) takes_sets: bool,
     /// How much of its budget of claims a waiting caller has spent (`sets.rs`): one for each lock
@@ -122,6 +126,8 @@ impl PendingAcquire {
             job,
             supersedes: None,
             taken: Vec::new(),
+            last_grant_at: Unhashed(Moment::PAST),
+            lost_rounds: 0,
             stage: AcquireStage::Acquiring,
             replica_backoff: ReplicaBackoff::default(),
             error: None,
@@ -245,12 +251,11 @@ impl Machine {
         // free.
         let checked =
             (held == count && count > 1 && !lock.options.waits_for_offer()).then(|| taken.clone());
-        let are_held =
-            checked.is_none_or(|all| all.iter().all(|&lease| self.is_held(lease, self.now)));
+        let loss = checked.and_then(|all| self.first_loss(&all));
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else {
             return impossible!("an acquire has ended while its leases were checked");
         };
-        match Step::after(held, count, are_held, |at| acquire.lock.index_after(at)) {
+        match Step::after(held, count, loss.is_none(), |at| acquire.lock.index_after(at)) {
             Step::Take(index) => {
                 acquire.stage = AcquireStage::Acquiring;
                 acquire.earlier_grants_in_attempt = 0;
@@ -268,17 +273,59 @@ impl Machine {
                 }
             }
             Step::Release => {
+                let next_round = loss.map_or(Ok(()), |(name, reason)| {
+                    count_lost_round(&mut acquire.lost_rounds, reason)
+                        .map_err(|error| error.at(&name))
+                });
                 (acquire.wait_limit, acquire.since) =
                     limit_after_restart(acquire.wait_limit, acquire.since, self.now);
                 for lease in std::mem::take(&mut acquire.taken) {
                     self.release_unreturned(lease);
                 }
-                self.acquire_next(caller);
+                match next_round {
+                    Ok(()) => self.acquire_next(caller),
+                    Err(error) => self.finish_acquire(caller, Err(error)),
+                }
             }
             Step::Done => {
                 let first = self.leases.join(&acquire.lock, &std::mem::take(&mut acquire.taken));
                 self.finish_acquire(caller, Ok(first));
             }
+        }
+    }
+
+    /// The lock of the first of these leases that has ended, and why it has.
+    pub(super) fn first_loss(&mut self, leases: &[LeaseId]) -> Option<(String, LossReason)> {
+        let error = leases.iter().find_map(|&lease| self.check(lease, self.now).err())?;
+        let name = error.lock().unwrap_or_default().to_owned();
+        Some((name, error.loss().unwrap_or(LossReason::Expired)))
+    }
+
+    /// Replaces the error of a set whose earlier locks have used its time up. The last request only got
+    /// the rest of that time, so its failure says nothing about the server.
+    fn explain_slow_set(&self, acquire: &PendingAcquire, error: Error) -> Error {
+        let PendingAcquire { wait_limit, since, is_try, ref taken, .. } = *acquire;
+        // In phases, each single attempt has a timeout of its own.
+        if taken.is_empty() || acquire.phases.is_some() {
+            return error;
+        }
+        let is_unexplained = match error.kind() {
+            ErrorKind::Unavailable => {
+                !(error.is_pause() || error.is_backlog() || error.is_refusal())
+            }
+            ErrorKind::AcquireTimeout => acquire.holder_lookup.has_found_none(),
+            _ => false,
+        };
+        let timeout = self.timeout_for(acquire.current_options().ttl);
+        let (end, last_grant_at) =
+            (wait_limit.deadline(since, self.now, timeout), *acquire.last_grant_at);
+        if is_unexplained
+            && end <= self.now
+            && end.since(last_grant_at) < last_grant_at.since(since)
+        {
+            set_timed_out(taken.len(), acquire.lock.count(), end.since(since), is_try)
+        } else {
+            error
         }
     }
 
@@ -423,6 +470,7 @@ impl Machine {
             return impossible!("an acquire that has ended gets a lease");
         };
         acquire.taken.push(lease);
+        *acquire.last_grant_at = self.now;
         // A grant earns back its own claim and one more, so attempts double while the locks are
         // free.
         acquire.spent_claim_budget = acquire.spent_claim_budget.saturating_sub(2);
@@ -491,7 +539,7 @@ impl Machine {
         };
         let outcome = match outcome {
             Ok(None) if acquire.lock.options.adopt.is_some() => Err(not_adoptable()),
-            outcome => outcome,
+            outcome => outcome.map_err(|error| self.explain_slow_set(acquire, error)),
         };
         match &outcome {
             Ok(Some(_)) => {}

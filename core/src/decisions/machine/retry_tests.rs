@@ -71,7 +71,7 @@ impl Stage {
             while let Some(action) = self.machine.poll_action() {
                 if let Action::Request { reply_to, request, .. } = action {
                     queue.push_back((reply_to, request));
-                } else {
+                } else if let Action::Shutdown { .. } = action {
                     self.machine.handle_shutdown();
                     self.machine.run_due(false);
                 }

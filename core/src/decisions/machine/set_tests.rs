@@ -12,6 +12,7 @@ use crate::base::error::{LossReason, Result};
 use crate::base::expiry::{Expiry, ExpirySupport};
 use crate::base::ids::{CallId, LeaseId, SetId};
 use crate::base::options::LockOptions;
+use crate::base::test_cost::assert_linear;
 use crate::decisions::attempt::WaitLimit;
 use crate::protocol::{
     self, Answer, Capabilities, Claim, ConnectionId, Granted, Input, Obstacle, Protocol, Released,
@@ -163,6 +164,23 @@ fn a_set_whose_locks_become_free_one_by_one_sends_a_few_times_its_size() {
         host.acquired();
         assert!(sent <= 5 * count, "{sent} claims for {count} locks");
     }
+}
+
+#[test]
+fn the_remaining_time_of_a_set_costs_the_same_for_any_size_and_follows_renewals() {
+    assert_linear(|count| {
+        let mut host = Host::acquiring(count as usize, &leases());
+        (0..count.div_ceil(500)).for_each(|_| drop(host.grant(500)));
+        let first = host.acquired();
+        let others = std::iter::from_fn(|| host.machine.take_other(first));
+        let members = std::iter::once(first).chain(others).collect();
+        let set = host.machine.form_set(members, host.now);
+        for _ in 0..count {
+            assert_eq!(host.machine.remaining_of_set(set, host.now), TTL);
+        }
+        host.renew_for(TTL / 2);
+        assert!(host.machine.remaining_of_set(set, host.now) > TTL / 2);
+    });
 }
 
 #[test]

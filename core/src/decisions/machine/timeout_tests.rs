@@ -64,7 +64,7 @@ impl Stage {
         let actions = std::iter::from_fn(|| self.machine.poll_action());
         let sent = actions.filter_map(|action| match action {
             Action::Request { reply_to, .. } | Action::Cancel { reply_to, .. } => Some(reply_to),
-            Action::Shutdown { .. } => None,
+            Action::SendReleases | Action::Shutdown { .. } => None,
         });
         sent.collect::<Vec<_>>().try_into().unwrap()
     }

@@ -145,6 +145,11 @@ impl TokenCall {
         matches!(self.request, Request::ExpireAll { .. })
     }
 
+    /// Until when the call waits for responses.
+    fn last_deadline(&self, response_timeout: Duration) -> Moment {
+        self.until.max(self.since + response_timeout)
+    }
+
     /// The request about the lock's expiry, if the call has one.
     fn expiry_mut(&mut self) -> Option<&mut ExpiryRequest> {
         self.request.expiries_mut().first_mut().map(Arc::make_mut)
@@ -402,7 +407,7 @@ impl Machine {
         let Some(pending) = self.token_calls.get(&id) else {
             return impossible!("a call by token goes on after its end");
         };
-        let last = pending.until.max(pending.since + self.response_timeout);
+        let last = pending.last_deadline(self.response_timeout);
         let deadline = last.min(self.now + self.response_timeout);
         let mut request = pending.request.clone();
         self.update_age(id, &mut request);
@@ -447,8 +452,12 @@ impl Machine {
                 && (pending.may_be_retried() || !error.is_ambiguous())
         });
         let retry_at = pending.backoff.next_retry(&next).map(|pause| self.now + pause);
+        // As for a single attempt, a lost response is no outage yet: the server may only have stalled.
+        let is_lost = next.as_ref().is_err_and(|error| error.is_ambiguous() && !error.is_refusal());
+        let until =
+            if is_lost { pending.last_deadline(self.response_timeout) } else { pending.until };
         let result = match (next, retry_at) {
-            (Err(_), Some(at)) if may_retry && at < pending.until => {
+            (Err(_), Some(at)) if may_retry && at < until => {
                 self.background_jobs.add(BackgroundJob::RetryTokenCall(id), at);
                 return;
             }
@@ -472,6 +481,9 @@ impl Machine {
                 return self.send_token_request(id);
             }
             (Ok(Next::End(until)), _) => Ok(until),
+            (Err(error), _) if pending.backoff.maybe_done() => {
+                Err(error.maybe_done().at(&pending.name))
+            }
             (Err(error), _) => Err(error.at(&pending.name)),
         };
         if let Some(ended) = self.token_calls.remove(&id).filter(|call| !call.is_in_background) {

@@ -12,6 +12,7 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::ids::{CallId, Id, LeaseId, SetId};
 use crate::base::impossible::impossible;
+use crate::base::unhashed::Unhashed;
 
 /// The loss of one lease of a set.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -50,6 +51,8 @@ pub(super) struct HeldSets {
     /// The sets that each lease belongs to, with its index in them.
     memberships: BTreeSet<(LeaseId, SetId, u32)>,
     calls: Numbered<CallId, SetCall>,
+    /// The number of responses so far. Only a response can move the end of a set to a later time.
+    responses: Unhashed<u64>,
 }
 
 #[derive(Debug)]
@@ -60,6 +63,8 @@ struct HeldSet {
     losses: Vec<SetLoss>,
     /// No held member ends before this moment, so a check until then need not visit them.
     valid_until: Moment,
+    /// [`HeldSets::responses`] when `valid_until` was computed.
+    responses_at_refresh: Unhashed<u64>,
     /// The members before this index have all ended.
     first_held: usize,
 }
@@ -102,7 +107,9 @@ impl Machine {
                 losses.push(SetLoss { index, name: found.claim.name.clone(), reason, at: now });
             }
         }
-        sets.all.insert(id, HeldSet { members, losses, valid_until: Moment::PAST, first_held: 0 });
+        let (valid_until, responses_at_refresh) = (Moment::PAST, sets.responses);
+        let set = HeldSet { members, losses, valid_until, responses_at_refresh, first_held: 0 };
+        sets.all.insert(id, set);
         id
     }
 
@@ -167,9 +174,19 @@ impl Machine {
     }
 
     /// How long all held leases of a set last without a renewal; zero if the set is not held.
+    /// This takes constant time, except once after each response.
     pub(crate) fn remaining_of_set(&mut self, id: SetId, now: Moment) -> Duration {
-        let valid_until = self.refresh_set(id, now);
-        self.check_set(id, now).map_or(Duration::ZERO, |()| valid_until.since(now))
+        let sets = &self.leases.sets;
+        if sets.all.get(&id).is_some_and(|set| *set.responses_at_refresh != *sets.responses) {
+            self.refresh_set(id, now);
+        }
+        let set = self.check_set(id, now).ok().and_then(|()| self.leases.sets.all.get(&id));
+        set.map_or(Duration::ZERO, |set| set.valid_until.since(now))
+    }
+
+    /// Notes a response, which may have renewed or released a lease of a set.
+    pub(in crate::decisions::machine) fn note_response_for_sets(&mut self) {
+        *self.leases.sets.responses += 1;
     }
 
     /// The name and the fencing token of each lease that a set still holds, for a fenced write.
@@ -208,8 +225,8 @@ impl Machine {
         refused
     }
 
-    /// Marks the overdue leases of a set as lost, and returns when the first of the others ends.
-    fn refresh_set(&mut self, id: SetId, now: Moment) -> Moment {
+    /// Marks the overdue leases of a set as lost, and notes when the first of the others ends.
+    fn refresh_set(&mut self, id: SetId, now: Moment) {
         self.now = self.now.max(now);
         let mut overdue = Vec::new();
         let mut valid_until = Moment::NEVER;
@@ -226,9 +243,8 @@ impl Machine {
             drop(self.check(lease, now));
         }
         if let Some(set) = self.leases.sets.all.get_mut(&id) {
-            set.valid_until = valid_until;
+            (set.valid_until, set.responses_at_refresh) = (valid_until, self.leases.sets.responses);
         }
-        valid_until
     }
 
     /// Records the loss of a lease in its sets. `needs_event` is false if the lease's own release
