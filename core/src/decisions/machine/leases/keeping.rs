@@ -50,7 +50,7 @@ impl Machine {
             state,
             lasts,
             renews,
-            ends_by_ttl: end < max_hold,
+            max_hold_at: max_hold,
             maybe_in_flight,
             renew_calls: Vec::new(),
             release_call: None,
@@ -325,6 +325,9 @@ impl Machine {
             std::mem::take(&mut lease.renew_calls).into_iter().partition(|waiting| waiting.is_sent);
         lease.renew_calls = later;
         let name = lease.claim.name.clone();
+        if result.is_ok() && !sent.is_empty() {
+            self.restart_ttl(id);
+        }
         for RenewCall { call, lease, until, .. } in sent {
             self.leases.clear_deadline(call, id, until);
             // The server may have signalled a loss before it responded.
@@ -332,6 +335,19 @@ impl Machine {
             self.end_lease_call(call, result.map_err(|error| error.at(&name)));
         }
         self.begin_renewal(id);
+    }
+
+    /// Gives a lease a new TTL after a manual renewal, if the client enforces its TTL. A fixed expiry
+    /// gains no time.
+    fn restart_ttl(&mut self, id: LeaseId) {
+        let Some(lease) = self.leases.all.get_mut(&id) else {
+            return impossible!("a lease is removed while its renewal is handled");
+        };
+        let options = &lease.lock.options;
+        if lease.is_in_session() && lease.is_held() && !options.renew && options.expiry.is_none() {
+            lease.state.ends_at = lease.max_hold_at.min(self.now + lease.claim.ttl());
+            self.leases.schedule.postpone_end(&lease.claim.token, lease.state.ends_at);
+        }
     }
 
     /// Confirms the leases of the matching locks with the server, which may have lost them.
@@ -396,6 +412,7 @@ impl Machine {
             let (name, is_outer) = (lease.claim.name.clone(), lease.lock.options.is_outer);
             let renew_calls = std::mem::take(&mut lease.renew_calls);
             let is_forgotten = !lease.has_handle && !is_outer && lease.sublease.is_none();
+            let has_outlasted_end = lease.is_in_session() && lease.state.ends_at <= self.now;
             if is_outer {
                 self.log_record(
                     LogRecord::detail("the client lost a lock").of(&name).because(reason),
@@ -420,8 +437,9 @@ impl Machine {
                 self.note_member_lost(id, reason, true);
             }
             self.withdraw_late_request(id);
-            if is_forgotten {
-                // The lease is removed below, and the server may still have it, as at a close.
+            if is_forgotten || has_outlasted_end {
+                // A forgotten lease is removed below, and the server may still have it, as at a close.
+                // A session keeps a lease beyond its TTL or `max_hold`.
                 self.release_unawaited(id);
             }
         }

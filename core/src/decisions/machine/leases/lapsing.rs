@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::{
-    Arc, Claim, Error, LeaseEvent, LogRecord, LossReason, Machine, Moment, ReplyTo, Request,
+    Arc, Claim, Error, Lease, LeaseEvent, LogRecord, LossReason, Machine, Moment, ReplyTo, Request,
     Response, Result, released,
 };
 use crate::base::detached::{Detached, Predecessor};
@@ -31,6 +31,20 @@ pub(crate) enum Lapse {
     /// As `After`, for another process. If that fails, nobody gets the lease's text, so the lock is
     /// released.
     Detached(Duration),
+}
+
+impl Lease {
+    /// The claim with which the lease is left to lapse. No server expires a lease in a session, so
+    /// its claim has the time that is left as its TTL.
+    fn lapsing_claim(&self, now: Moment) -> Arc<Claim> {
+        if !self.is_in_session() {
+            return self.claim.clone();
+        }
+        let end =
+            if self.lock.options.renew { self.state.valid_until() } else { self.state.ends_at };
+        // The time is rounded up, so that the lock is not free early.
+        Arc::new(Claim { ttl_ms: whole_ms(end.since(now)) + 1, ..Claim::clone(&self.claim) })
+    }
 }
 
 impl Machine {
@@ -121,7 +135,7 @@ impl Machine {
         let Some(found) = self.leases.all.get_mut(&lease) else { return };
         found.has_handle = false;
         if found.end(LeaseEvent::LeftToLapse, &mut self.meter, self.now) {
-            let (claim, sublease) = (found.claim.clone(), found.sublease);
+            let (claim, sublease) = (found.lapsing_claim(self.now), found.sublease);
             if found.ticket != 0 || found.maybe_in_flight {
                 if self.leases.lapsing.len() == MAX_REMEMBERED_GRANTS {
                     self.leases.lapsing.pop_front();

@@ -85,7 +85,7 @@ fn a_renewal_without_a_response_fails_in_time_for_a_retry() {
 }
 
 /// Runs the machine at `now`, and answers its requests with `respond`. Returns these requests.
-fn serve(
+pub(super) fn serve(
     machine: &mut Machine,
     now: Moment,
     respond: impl Fn(&Request) -> Result<Response>,
