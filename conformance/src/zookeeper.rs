@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use fencelock::model::Moment;
 use fencelock::model::zookeeper::{
-    Code, ConnectionState, Event, NodeKind, Others, Reply, Request, Ticket,
+    Acl, Code, ConnectionState, Event, NewNode, NodeKind, Reply, Request, Ticket,
 };
 use fencelock_testserver::TestEnsemble;
 use fencelock_testserver::report::HANG_LIMIT;
@@ -173,7 +173,7 @@ impl ZooKeeperFixture {
 
     fn create(&self, path: &str, kind: NodeKind, data: &str) {
         let (path, data) = (path.to_owned(), data.as_bytes().to_vec());
-        match self.send(&Request::Create { path, data, kind, others: Others::Everything }) {
+        match self.send(&Request::Create(NewNode { path, data, kind, acl: Acl::Open })) {
             Ok(_) | Err(Code::NODE_EXISTS) => {}
             Err(code) => panic!("a node can't be created: {code:?}"),
         }

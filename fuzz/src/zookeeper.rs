@@ -2,19 +2,18 @@
 //! response, in order, and no input makes the client panic or lose a request.
 
 use fencelock::model::Moment;
-use fencelock::model::zookeeper::{ConnectionState, Event, NodeKind, Others, Request, Ticket};
+use fencelock::model::zookeeper::{
+    Acl, ConnectionState, Event, NewNode, NodeKind, Request, Ticket,
+};
 
 use crate::bytes::Bytes;
 
 fn request(kind: u8) -> Request {
     let path = "/a/b".to_owned();
-    match kind % 9 {
-        0 => Request::Create {
-            path,
-            data: vec![kind],
-            kind: NodeKind::InLine,
-            others: Others::Nothing,
-        },
+    let node =
+        NewNode { path: path.clone(), data: vec![kind], kind: NodeKind::InLine, acl: Acl::Creator };
+    match kind % 11 {
+        0 => Request::Create(node),
         1 => Request::Delete(path),
         2 => Request::Exists(path),
         3 => Request::Read { path, watch: true },
@@ -22,6 +21,8 @@ fn request(kind: u8) -> Request {
         5 => Request::Children(path),
         6 => Request::Sync(path),
         7 => Request::Check(vec![path; usize::from(kind / 64)]),
+        8 => Request::CreateAll(vec![node; 2]),
+        9 => Request::ReadAcl(path),
         _ => Request::Close,
     }
 }

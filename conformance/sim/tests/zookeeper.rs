@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, TcpStream};
 
 use fencelock::model::Moment;
 use fencelock::model::zookeeper::{
-    ConnectionState, Event, NodeKind, Others, Reply, Request, Stat, Ticket,
+    Acl, ConnectionState, Event, NewNode, NodeKind, Reply, Request, Stat, Ticket,
 };
 use fencelock_sim::Direct;
 use fencelock_sim::network::SocketId;
@@ -159,8 +159,12 @@ fn new_session(timeout_ms: u64) -> ConnectionState<()> {
     ConnectionState::open(&Ticket::default(), timeout_ms, 0, None)
 }
 
+fn new_node(path: &str, kind: NodeKind) -> NewNode {
+    NewNode { path: path.to_owned(), data: vec![1], kind, acl: Acl::Open }
+}
+
 fn create(path: &str, kind: NodeKind) -> Request {
-    Request::Create { path: path.to_owned(), data: vec![1], kind, others: Others::Everything }
+    Request::Create(new_node(path, kind))
 }
 
 fn watch(path: &str) -> Request {
@@ -198,6 +202,23 @@ fn send_random_requests(run: &Run) {
     }
 }
 
+fn create_in_transactions(run: &Run) {
+    let mut session = run.connect("transactions", 1, new_session(LONG_MS));
+    let both = |parent: &str, kind, child: &str| {
+        Request::CreateAll(vec![new_node(parent, kind), new_node(child, NodeKind::InLine)])
+    };
+    session.pipeline(vec![
+        both("/container", NodeKind::Container, "/container/n-"),
+        both("/container", NodeKind::Container, "/container/n-"),
+        create("/container/n-", NodeKind::InLine),
+        both("/persistent", NodeKind::Persistent, "/persistent/n-"),
+        both("/undone", NodeKind::Container, "/missing/n-"),
+        Request::Exists("/undone".to_owned()),
+        Request::ReadAcl("/container".to_owned()),
+        Request::ReadAcl("/missing".to_owned()),
+    ]);
+}
+
 fn move_and_close_a_session(run: &Run) {
     let mut first = run.connect("first", 1, new_session(LONG_MS));
     first.pipeline(["/moved", "/moved/x"].map(|path| create(path, NodeKind::OfSession)).to_vec());
@@ -232,6 +253,7 @@ fn let_a_session_expire(run: &Run) {
 fn transcript(servers: Servers) -> Vec<String> {
     let run = Run { servers, transcript: RefCell::default() };
     send_random_requests(&run);
+    create_in_transactions(&run);
     move_and_close_a_session(&run);
     let_a_session_expire(&run);
     run.transcript.take()

@@ -52,7 +52,9 @@ pub mod zookeeper {
     pub use crate::protocol::zookeeper::connection::{
         ConnectionState, Event, Garbled, Outstanding, Ticket,
     };
-    pub use crate::protocol::zookeeper::protocol::{Code, NodeKind, Others, Reply, Request, Stat};
+    pub use crate::protocol::zookeeper::protocol::{
+        Acl, Code, NewNode, NodeKind, Reply, Request, Stat,
+    };
 }
 
 /// The checks of a server's certificates, for the fuzzer.

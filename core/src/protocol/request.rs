@@ -44,7 +44,7 @@ pub(crate) enum Request {
     /// Asks for a new fence, and whether another client waits, for a lock that lingers.
     FenceRefresh { claim: Arc<Claim> },
     /// Makes a lease that is no longer renewed last until its TTL ends, even if this process exits
-    /// first.
+    /// first. On `ZooKeeper`, the claim's TTL is the time that is left, and an exit ends it.
     LetLapse { claim: Arc<Claim> },
     /// Returns the holders, and the number of waiters.
     Inspect { name: Arc<str> },

@@ -132,6 +132,10 @@ fn locks_work_on_zookeeper() {
     let ensemble = TestEnsemble::start_tls(500, &authority.issue(&LOCAL_NAMES));
     let trusting = patient().tls_ca(Pem::file(authority.ca()));
     assert_locks_work(&Client::connect_with(&ensemble.tls_url(), trusting.clone()).unwrap());
+    let with_login = ensemble.tls_url().replace("://", "://app:secret@");
+    assert_locks_work(
+        &Client::connect_with(&format!("{with_login}?acl=open"), trusting.clone()).unwrap(),
+    );
     let strange = Authority::new();
     let trusts_another = patient().tls_ca(Pem::file(strange.ca()));
     let error = Client::connect_with(&ensemble.tls_url(), trusts_another).unwrap_err();

@@ -129,7 +129,8 @@ impl Ensemble {
             && let Some(connection) = self.connections.get_mut(&socket)
             && connection.node == node
         {
-            let is_reported = self.reports_moved_sessions && matches!(write, Write::Multi(_));
+            let is_reported = self.reports_moved_sessions
+                && matches!(write, Write::Multi(_) | Write::CreateAll(_));
             if matches!(write, Write::CreateSession { .. }) {
                 self.finish_handshake(io, socket, true);
             } else if transaction.refusal == Some(wire::SESSION_MOVED) && !is_reported {

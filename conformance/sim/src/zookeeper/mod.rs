@@ -125,7 +125,7 @@ impl Ensemble {
             container_check_interval: ms(rng.pick(&[1_000, 60_000])),
             reports_moved_sessions: rng.one_in(3),
             login: rng.pick(&["", "", "app:secret@"]),
-            query: rng.pick(&["", "", "?layout=kazoo", "?layout=curator-rw"]),
+            query: rng.pick(&["", "?acl=inherit", "?layout=kazoo", "?layout=curator-rw"]),
             ..Self::with_tick(tick_ms, sync_limit, rng.index(SIZE))
         }
     }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::wire::{self, Code, Kind, Read, Response, SessionId, Write};
+use super::wire::{self, Code, Kind, NewNode, Read, Response, SessionId, Write};
 use crate::deployment::Holder;
 use crate::network::SocketId;
 
@@ -137,10 +137,12 @@ impl Tree {
     }
 
     pub(super) fn read(&self, read: &Read) -> Response {
-        let (Read::Exists(path) | Read::Data { path, .. } | Read::Children(path)) = read;
+        let (Read::Exists(path) | Read::Data { path, .. } | Read::Children(path) | Read::Acl(path)) =
+            read;
         let Some(node) = self.nodes.get(path) else { return Response::Failed(wire::NO_NODE) };
         match read {
             Read::Exists(_) => Response::Stat(node.stat),
+            Read::Acl(_) => Response::OpenAcl(node.stat),
             Read::Data { .. } => Response::Data(node.data.clone(), node.stat),
             Read::Children(_) => Response::Children(node.children.iter().cloned().collect()),
         }
@@ -151,6 +153,7 @@ impl Tree {
         let mut changes = Vec::new();
         let response = match (transaction.refusal, &transaction.submission.write) {
             (Some(code), Write::Multi(paths)) => Response::Multi(paths.len(), Some((0, code))),
+            (Some(code), Write::CreateAll(nodes)) => Response::Multi(nodes.len(), Some((0, code))),
             (Some(code), _) => Response::Failed(code),
             (None, _) => self.write(transaction, &mut changes).unwrap_or_else(Response::Failed),
         };
@@ -164,9 +167,11 @@ impl Tree {
     ) -> Result<Response, Code> {
         let Submission { session, write, .. } = &transaction.submission;
         match write {
-            Write::Create { path, data, kind } => {
-                return self.create(transaction, path, data, *kind);
+            Write::Create(node) => {
+                let (path, stat) = self.create(transaction, node)?;
+                return Ok(Response::Created(path, stat));
             }
+            Write::CreateAll(nodes) => return Ok(self.create_all(transaction, nodes)),
             Write::Delete(path) | Write::DeleteContainer(path) => self.delete(path, changes)?,
             Write::SetData { path, data, version } => {
                 let node = self.nodes.get_mut(path).ok_or(wire::NO_NODE)?;
@@ -196,17 +201,30 @@ impl Tree {
         Ok(Response::Done)
     }
 
-    fn create(
-        &mut self,
-        transaction: &Transaction,
-        path: &str,
-        data: &[u8],
-        kind: Kind,
-    ) -> Result<Response, Code> {
+    /// Creates all nodes or none. A failure also leaves the parents' sequence numbers as they were.
+    fn create_all(&mut self, transaction: &Transaction, nodes: &[NewNode]) -> Response {
+        let before = self.nodes.clone();
+        let mut created = Vec::new();
+        for node in nodes {
+            match self.create(transaction, node) {
+                Ok((path, stat)) => {
+                    created.push((path, (node.kind == Kind::Container).then_some(stat)));
+                }
+                Err(code) => {
+                    self.nodes = before;
+                    return Response::Multi(nodes.len(), Some((created.len(), code)));
+                }
+            }
+        }
+        Response::CreatedAll(created)
+    }
+
+    fn create(&mut self, transaction: &Transaction, new: &NewNode) -> Result<(String, Stat), Code> {
+        let NewNode { path, data, kind } = new;
         let parent = self.nodes.get_mut(split(path).0).ok_or(wire::NO_NODE)?;
         let path = match kind {
             Kind::EphemeralSequential => format!("{path}{:010}", parent.sequence),
-            _ => path.to_owned(),
+            _ => path.clone(),
         };
         if parent.stat.owner != 0 {
             return Err(wire::NO_CHILDREN_FOR_EPHEMERALS);
@@ -224,10 +242,10 @@ impl Tree {
             version: 0,
             owner: if is_ephemeral { transaction.submission.session } else { 0 },
         };
-        let is_container = kind == Kind::Container;
-        let node = Node { data: data.to_vec(), stat, is_container, ..Node::default() };
+        let is_container = *kind == Kind::Container;
+        let node = Node { data: data.clone(), stat, is_container, ..Node::default() };
         self.nodes.insert(path.clone(), node);
-        Ok(Response::Created(path, stat))
+        Ok((path, stat))
     }
 
     fn delete(&mut self, path: &str, changes: &mut Changes) -> Result<(), Code> {

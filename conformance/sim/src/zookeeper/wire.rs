@@ -16,7 +16,11 @@ pub(super) const SESSION_MOVED: Code = -118;
 /// The result of the operations in a multi that follow a failed one.
 const SKIPPED: Code = -2;
 
+const CREATE: i32 = 1;
 const CHECK: i32 = 13;
+const CREATE_WITH_STAT: i32 = 15;
+const CREATE_CONTAINER: i32 = 19;
+const ALL_PERMISSIONS: i32 = 31;
 /// The `ZooKeeper` type of `SyncConnected`, which each watch event carries.
 const CONNECTED: i32 = 3;
 
@@ -43,16 +47,15 @@ pub(super) enum Read {
     Exists(String),
     Data { path: String, watch: bool },
     Children(String),
+    Acl(String),
 }
 
 /// A request that goes through the leader and a quorum.
 #[derive(Clone, Debug)]
 pub(super) enum Write {
-    Create {
-        path: String,
-        data: Vec<u8>,
-        kind: Kind,
-    },
+    Create(NewNode),
+    /// A multi that creates all of these nodes, or none.
+    CreateAll(Vec<NewNode>),
     Delete(String),
     SetData {
         path: String,
@@ -71,6 +74,13 @@ pub(super) enum Write {
     DeleteContainer(String),
 }
 
+#[derive(Clone, Debug)]
+pub(super) struct NewNode {
+    pub(super) path: String,
+    pub(super) data: Vec<u8>,
+    pub(super) kind: Kind,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Persistent,
@@ -84,11 +94,15 @@ pub(super) enum Response {
     Done,
     Failed(Code),
     Created(String, Stat),
+    /// The paths of a multi's new nodes. Only a container has its stat in the response.
+    CreatedAll(Vec<(String, Option<Stat>)>),
+    /// The ACL that admits everybody, which the fake reports for every node.
+    OpenAcl(Stat),
     Stat(Stat),
     Data(Vec<u8>, Stat),
     Children(Vec<String>),
     Synced(String),
-    /// The number of checks, and the index and the error of the first that failed.
+    /// The number of operations, and the index and the error of the first that failed.
     Multi(usize, Option<(usize, Code)>),
 }
 
@@ -146,7 +160,7 @@ impl Reader<'_> {
         path
     }
 
-    fn create(&mut self) -> Write {
+    fn new_node(&mut self) -> NewNode {
         let (path, data) = (self.text(), self.bytes());
         // All clients of a run are one user, so the ACL decides nothing.
         for _ in 0..self.int() {
@@ -159,15 +173,21 @@ impl Reader<'_> {
             4 => Kind::Container,
             flags => panic!("the fake has no nodes with the flags {flags}"),
         };
-        Write::Create { path, data, kind }
+        NewNode { path, data, kind }
     }
 
     fn multi(&mut self) -> Write {
         let mut paths = Vec::new();
+        let mut nodes = Vec::new();
         loop {
             match (self.int(), self.flag(), self.int()) {
-                (_, true, _) => return Write::Multi(paths),
+                (_, true, _) if nodes.is_empty() => return Write::Multi(paths),
+                (_, true, _) => {
+                    assert!(paths.is_empty(), "the fake has no multi that checks and creates");
+                    return Write::CreateAll(nodes);
+                }
                 (CHECK, ..) => paths.push(self.path_of_any_version()),
+                (CREATE | CREATE_CONTAINER, ..) => nodes.push(self.new_node()),
                 (operation, ..) => panic!("the fake has no operation {operation} in a multi"),
             }
         }
@@ -193,10 +213,11 @@ pub(super) fn parse_request(message: &[u8]) -> (i32, Request) {
             let (path, data, version) = (reader.text(), reader.bytes(), reader.int());
             Request::Write(Write::SetData { path, data, version })
         }
+        6 => Request::Read(Read::Acl(reader.text())),
         8 => Request::Read(Read::Children(reader.unwatched_path())),
         9 => Request::Write(Write::Sync(reader.text())),
         14 => Request::Write(reader.multi()),
-        15 | 19 => Request::Write(reader.create()),
+        CREATE_WITH_STAT | CREATE_CONTAINER => Request::Write(Write::Create(reader.new_node())),
         100 => Request::Login,
         -11 => Request::Write(Write::CloseSession),
         operation => panic!("the fake has no operation {operation}"),
@@ -249,6 +270,16 @@ impl Writer {
         self.int(-1).flag(true).int(-1)
     }
 
+    fn created_all(&mut self, nodes: &[(String, Option<Stat>)]) -> &mut Self {
+        for (path, stat) in nodes {
+            match stat {
+                Some(stat) => self.int(CREATE_WITH_STAT).flag(false).int(0).bytes(path).stat(stat),
+                None => self.int(CREATE).flag(false).int(0).bytes(path),
+            };
+        }
+        self.int(-1).flag(true).int(-1)
+    }
+
     fn finish(&self) -> Vec<u8> {
         std::mem::take(&mut Self::default().bytes(&self.0).0)
     }
@@ -274,6 +305,10 @@ pub(super) fn response(xid: i32, zxid: i64, response: &Response) -> Vec<u8> {
     match response {
         Response::Done | Response::Failed(_) => &mut writer,
         Response::Created(path, stat) => writer.bytes(path).stat(stat),
+        Response::CreatedAll(nodes) => writer.created_all(nodes),
+        Response::OpenAcl(stat) => {
+            writer.int(1).int(ALL_PERMISSIONS).bytes("world").bytes("anyone").stat(stat)
+        }
         Response::Stat(stat) => writer.stat(stat),
         Response::Data(data, stat) => writer.bytes(data).stat(stat),
         Response::Children(names) => names.iter().fold(writer.int(names.len()), Writer::bytes),
@@ -286,7 +321,10 @@ pub(super) fn response(xid: i32, zxid: i64, response: &Response) -> Vec<u8> {
 /// Describes a request and its response in a few words, for the timeline.
 pub(super) fn describe(request: &Request, response: &Response) -> String {
     let request = match request {
-        Request::Write(Write::Create { path, .. }) => format!("Create({path:?})"),
+        Request::Write(Write::Create(node)) => format!("Create({:?})", node.path),
+        Request::Write(Write::CreateAll(nodes)) => {
+            format!("CreateAll({:?})", nodes.iter().map(|node| &node.path).collect::<Vec<_>>())
+        }
         Request::Write(Write::SetData { path, .. }) => format!("SetData({path:?})"),
         Request::Write(write) => format!("{write:?}"),
         Request::Read(read) => format!("{read:?}"),
@@ -294,7 +332,9 @@ pub(super) fn describe(request: &Request, response: &Response) -> String {
     };
     match response {
         Response::Created(path, _) => format!("{request} -> {}", &path[path.len().max(10) - 10..]),
-        Response::Stat(_) | Response::Data(..) => format!("{request} -> Done"),
+        Response::Stat(_) | Response::Data(..) | Response::CreatedAll(_) | Response::OpenAcl(_) => {
+            format!("{request} -> Done")
+        }
         response => format!("{request} -> {response:?}"),
     }
 }

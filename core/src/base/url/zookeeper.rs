@@ -29,6 +29,8 @@ pub(crate) enum Access {
     Open,
     /// Only the user that we log in as.
     Creator,
+    /// The users in the ACL of the URL's path, each with the same permissions as there.
+    Inherit,
 }
 
 /// A parsed `ZooKeeper` URL.
@@ -161,12 +163,13 @@ fn read_query(query: &str, parsed: &mut ZooKeeperUrl) -> Result<()> {
                 ));
             }
             ("acl", "open") => parsed.access = Access::Open,
+            ("acl", "inherit") => parsed.access = Access::Inherit,
             ("acl", "creator") if parsed.login.is_some() => parsed.access = Access::Creator,
             ("acl", _) => {
                 return Err(Error::invalid(
-                    "the URL's acl is not open, or creator with a user and password",
-                    "write acl=open to let all users use the locks; by default, only the URL's \
-                     user can",
+                    "the URL's acl is not inherit, open, or creator with a user and password",
+                    "write acl=inherit to admit the users in the ACL of the URL's path, or acl=open \
+                     to admit everybody; by default, only the URL's user is admitted",
                 ));
             }
             _ if set_tls(&mut parsed.tls, name, &value)? => {}
@@ -208,6 +211,7 @@ mod tests {
         let url = read("zookeeper://h");
         assert_eq!((url.to_string().as_str(), url.access), ("zookeeper://h:2181", Access::Open));
         assert_eq!(read("zookeeper://me:pass@h?acl=open").access, Access::Open);
+        assert_eq!(read("zookeeper://h?acl=inherit").access, Access::Inherit);
         assert_eq!(read("ZooKeeper+TLS://h/").to_string(), "zookeeper+tls://h:2281");
         assert_eq!(parse("redis://h").unwrap(), None);
     }

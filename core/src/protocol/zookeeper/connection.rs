@@ -83,6 +83,9 @@ pub struct ConnectionState<T> {
     to_write: Vec<u8>,
     received: Vec<u8>,
     has_handshake: bool,
+    /// The login request, until the server has accepted the session. A server that uses Netty could
+    /// answer an earlier one before the handshake.
+    login: Vec<u8>,
     last_number: i32,
     /// The requests without a reply, in the order in which the server replies to them.
     outstanding: VecDeque<Outstanding<T>>,
@@ -103,18 +106,16 @@ pub struct Outstanding<T> {
 
 impl<T> ConnectionState<T> {
     /// Starts a connection for a new or resumed session. `newest` is the newest transaction that
-    /// the session has seen: a server that lags behind it refuses the connection.
+    /// the session has seen: a server that lags behind it refuses the connection. The login
+    /// becomes output with [`Event::Welcome`].
     pub fn open(ticket: &Ticket, timeout_ms: u64, newest: i64, login: Option<&str>) -> Self {
         let timeout_ms = i32::try_from(timeout_ms).unwrap_or(i32::MAX);
         let password: &[u8] = if ticket.id == 0 { &[0; 16] } else { &ticket.password };
         let hello = Writer::new().int(0).long(newest).int(timeout_ms).long(ticket.id);
-        let mut to_write = hello.bytes(password).flag(false).finish();
-        if let Some(login) = login {
-            let login = Writer::new().int(LOGIN).int(100).int(0).text("digest").text(login);
-            to_write.extend(login.finish());
-        }
+        let request = |login| Writer::new().int(LOGIN).int(100).int(0).text("digest").text(login);
         Self {
-            to_write,
+            to_write: hello.bytes(password).flag(false).finish(),
+            login: login.map(|login| request(login).finish()).unwrap_or_default(),
             received: Vec::new(),
             has_handshake: false,
             last_number: 0,
@@ -151,7 +152,10 @@ impl<T> ConnectionState<T> {
     pub(crate) fn needs_reset(&self) -> bool {
         let verdict = |sent: &Outstanding<T>| match sent.request {
             Request::Close => Some(false),
-            Request::Create { .. } | Request::Write { .. } | Request::Check(_) => Some(true),
+            Request::Create(_)
+            | Request::CreateAll(_)
+            | Request::Write { .. }
+            | Request::Check(_) => Some(true),
             _ => None,
         };
         self.outstanding.iter().rev().find_map(verdict).unwrap_or(false)
@@ -210,6 +214,7 @@ impl<T> ConnectionState<T> {
             return Some(if timeout_ms == 0 || id == 0 {
                 Event::Expired
             } else {
+                self.to_write.append(&mut self.login);
                 Event::Welcome { ticket: Ticket { id, password }, timeout_ms }
             });
         }
@@ -288,6 +293,16 @@ mod tests {
         let children = Reply::Children(vec!["c".to_owned()]);
         assert!(matches!(last, Event::Answer { answer: Ok(reply), .. } if *reply == children));
         assert_eq!(state.waits_since(), None);
+    }
+
+    #[test]
+    fn the_login_waits_for_the_reply_to_the_handshake() {
+        let has_login = |output: Vec<u8>| output.ends_with(b"me:secret");
+        let mut state = ConnectionState::<()>::open(&Ticket::default(), 4000, 0, Some("me:secret"));
+        assert!(!has_login(state.take_output()));
+        state.receive(&Writer::new().int(0).int(6000).long(9).bytes(&[1; 16]).flag(false).finish());
+        assert!(matches!(state.next_event(), Ok(Some(Event::Welcome { .. }))));
+        assert!(has_login(state.take_output()));
     }
 
     #[test]

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex, MutexGuard};
 
+use super::creation::{Creation, Outcome};
 use super::ensemble::Ensemble;
 use super::errors::{no_chroot, other_layout_error, other_recipe_error, sequence_exhausted_error};
 use super::fence::checked_fence;
 use super::label::Label;
 use super::names::{fence_node, slot_node};
-use super::protocol::{Code, NodeKind, Reply, Request, Stat};
+use super::protocol::{Code, NewNode, NodeKind, Reply, Request, Stat};
 use super::queue::{Position, Queue};
 use super::quota::SessionQuota;
 use super::session::{Failure, Session, WatchReason};
@@ -126,6 +127,13 @@ impl Contender {
         self.lease_until.store(until.nanos(), Ordering::Release);
     }
 
+    /// Makes the claim's lease last at least until then, unless it has ended.
+    pub(super) fn prolong_lease(&self, until: Moment) {
+        if let Some(old) = self.lease() {
+            self.set_lease(old.max(until));
+        }
+    }
+
     pub(super) fn lease(&self) -> Option<Moment> {
         let until = self.lease_until.load(Ordering::Acquire);
         (until != 0).then_some(Moment::from_nanos(until))
@@ -149,10 +157,16 @@ impl Contender {
         may_queue: bool,
     ) -> Result<Answer> {
         let busy = || Ok(Answer::Busy { retry_at: tasks::now() });
+        let mut is_new_lock = false;
         // Read the queue before creating a node, so that a busy lock costs no write.
         if !may_queue && matches!(*node, Node::NotCreated) {
-            let queue = self.session.current_queue(&self.lock).await;
-            let queue = queue.map_err(|failure| self.error(failure))?;
+            self.session.connected().await.map_err(|failure| self.error(failure))?;
+            // A new lock's node outlasts this claim, so it must not get an outdated ACL.
+            let acl = self.session.acl.refresh(&self.session);
+            let children = self.session.current_children(&self.lock).await;
+            acl.finish().await?;
+            is_new_lock = matches!(children, Err(Failure::Refused(Code::NO_NODE)));
+            let queue = self.session.read_queue(children).map_err(|failure| self.error(failure))?;
             self.check_queue(&queue, None)?;
             if queue.would_wait(self.claim.token.mode()) {
                 return busy();
@@ -165,7 +179,7 @@ impl Contender {
                     self.delete(&mut node).await.map_err(|failure| self.error(failure))?;
                     None
                 }
-                Node::NotCreated => self.join(&mut node).await?,
+                Node::NotCreated => self.join(&mut node, &mut is_new_lock).await?,
             };
             let Some(queue) = queue else { continue };
             let name = if let Node::Created { name, .. } = &*node { Some(&**name) } else { None };
@@ -210,37 +224,30 @@ impl Contender {
     }
 
     /// Makes the node, and then reads the queue. `None` if the caller has to try again.
-    async fn join(&self, node: &mut Node) -> Result<Option<Queue>> {
+    /// `is_new_lock` says whether to create the lock's node, too, and is updated for the next try.
+    async fn join(&self, node: &mut Node, is_new_lock: &mut bool) -> Result<Option<Queue>> {
         let (session, url) = (&self.session, &self.ensemble.url);
         session.connected().await.map_err(|failure| self.error(failure))?;
         let known = session.fence_offset();
         let offset = known.unwrap_or(session.fences.get());
         let label = |offset| Label::of(&self.claim, offset).to_string().into_bytes();
+        let acl = session.acl.get();
+        let new_node = |path, data, kind| NewNode { path, data, kind, acl: acl.clone() };
+        let lock_node = is_new_lock
+            .then(|| new_node(self.lock.clone(), Vec::new(), url.layout.lock_node_kind()));
+        let claim_node = new_node(self.path(&self.node_prefix()), label(offset), NodeKind::InLine);
         // The requests are pipelined, as the server executes them in order.
-        let creation = session.send(Request::Create {
-            path: self.path(&self.node_prefix()),
-            data: label(offset),
-            kind: NodeKind::InLine,
-            others: self.ensemble.others(),
-        });
+        let creation = Creation::send(session, lock_node, claim_node);
+        let acl_refresh = session.acl.refresh(session);
         let read = || Request::Read { path: fence_node(&url.chroot), watch: true };
         let fences = known.is_none().then(|| session.send(read()));
         let queue = session.send(Request::Children(self.lock.clone()));
         *node = Node::Unknown;
-        let (path, stat) = match creation.reply().await {
-            Ok(Reply::Created { path, stat }) => (path, stat),
-            Err(Failure::Refused(Code::NO_NODE)) => {
-                *node = Node::NotCreated;
-                self.create_lock_node().await?;
-                return Ok(None);
-            }
-            Ok(_) => return Ok(None),
-            Err(failure) => {
-                if !matches!(failure, Failure::Lost) {
-                    *node = Node::NotCreated;
-                }
-                return Err(self.error(failure));
-            }
+        let created = self.await_creation(creation, node, is_new_lock).await?;
+        acl_refresh.finish().await?;
+        // If the path's ACL has changed, the caller deletes this node and creates another.
+        let Some((path, stat)) = created.filter(|_| session.acl.get() == acl) else {
+            return Ok(None);
         };
         let current_offset = match fences {
             None if session.had_fence_offset(offset, stat.created) => Some(offset),
@@ -268,6 +275,33 @@ impl Contender {
         }
         let queue = session.read_queue(queue.reply().await);
         queue.map(Some).map_err(|failure| self.error(failure))
+    }
+
+    /// Returns the path and the metadata of the new node; `None` if the caller has to try again.
+    async fn await_creation(
+        &self,
+        creation: Creation,
+        node: &mut Node,
+        is_new_lock: &mut bool,
+    ) -> Result<Option<(String, Stat)>> {
+        let was_new_lock = std::mem::take(is_new_lock);
+        let failure = match creation.outcome().await {
+            Outcome::Created { path, stat } => return Ok(Some((path, stat))),
+            Outcome::Unknown(None) => return Ok(None),
+            Outcome::Unknown(Some(failure)) => return Err(self.error(failure)),
+            Outcome::Failed(failure) => failure,
+        };
+        *node = Node::NotCreated;
+        match failure {
+            Failure::Refused(Code::NO_NODE) if was_new_lock => {
+                return Err(no_chroot(&self.ensemble.url.chroot));
+            }
+            Failure::Refused(Code::NO_NODE) => *is_new_lock = true,
+            // Another claim has just created the lock's node.
+            Failure::Refused(Code::NODE_EXISTS) if was_new_lock => {}
+            failure => return Err(self.error(failure)),
+        }
+        Ok(None)
     }
 
     /// Replaces the label of the claim's node in the background. The write is repeated after a broken
@@ -302,18 +336,6 @@ impl Contender {
                 Ok(None)
             }
             Err(failure) => Err(failure.into_error(&fence_node(chroot))),
-        }
-    }
-
-    async fn create_lock_node(&self) -> Result<()> {
-        match self
-            .session
-            .create(&self.lock, NodeKind::Container, String::new(), self.ensemble.others())
-            .await
-        {
-            Ok(_) | Err(Failure::Refused(Code::NODE_EXISTS)) => Ok(()),
-            Err(Failure::Refused(Code::NO_NODE)) => Err(no_chroot(&self.ensemble.url.chroot)),
-            Err(failure) => Err(self.error(failure)),
         }
     }
 

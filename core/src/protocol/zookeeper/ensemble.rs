@@ -3,13 +3,12 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::protocol::Others;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::log::{TRUST_TARGET, log};
 use crate::base::options::ClientOptions;
 use crate::base::tls::TlsOptions;
-use crate::base::url::{Access, Host, ZooKeeperUrl};
+use crate::base::url::{Host, ZooKeeperUrl};
 use crate::protocol::{Address, Dial};
 
 /// An ensemble's settings, merged from the URL and the client's options.
@@ -74,14 +73,6 @@ impl Ensemble {
 
     pub(crate) fn hosts(&self) -> &[Host] {
         &self.url.hosts
-    }
-
-    /// What other users may do with our nodes.
-    pub(super) fn others(&self) -> Others {
-        match self.url.access {
-            Access::Open => Others::Everything,
-            Access::Creator => Others::Nothing,
-        }
     }
 
     /// How many servers the ensemble has.

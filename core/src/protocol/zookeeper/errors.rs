@@ -6,7 +6,8 @@ use crate::base::error::{Error, ErrorKind};
 use crate::base::url::Layout;
 
 const LOGIN_ADVICE: &str = "log in as a user with that permission (zookeeper://user:password@…), check \
-    the password, or change the node's ACL";
+    the password, or change the node's ACL; for several users on one path, add ?acl=inherit to the \
+    URL of each";
 
 impl Failure {
     /// Converts the failure of a request about this node into a caller's error.
@@ -99,6 +100,27 @@ pub(super) fn no_chroot(chroot: &str) -> Error {
         ErrorKind::InvalidArgument,
         format!("the URL's path {chroot} does not exist on this ZooKeeper"),
         "correct the path, or create it once: zkCli.sh -server HOST:PORT create PATH",
+    )
+}
+
+/// The error for `acl=inherit` if the server shows the path's ACL without its passwords' hashes.
+pub(super) fn hidden_acl_error(path: &str) -> Error {
+    Error::new(
+        ErrorKind::Denied,
+        format!(
+            "acl=inherit can't copy the ACL of {path}, as ZooKeeper shows its digest entries only \
+             to a user with the admin permission"
+        ),
+        "check the password, and give this user the permissions cdrwa on that path",
+    )
+}
+
+/// The error for `acl=inherit` if the path's ACL would not let the user release a lock.
+pub(super) fn no_deletion_error(path: &str) -> Error {
+    Error::new(
+        ErrorKind::Denied,
+        format!("this user may not delete nodes under {path}, and so could not release a lock"),
+        "check the password, and give this user the permissions cdrwa on that path",
     )
 }
 

@@ -12,8 +12,8 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 
 use super::errors::no_chroot;
-use super::names::fence_node;
-use super::protocol::{Code, NodeKind, Others, Reply, Request, Stat};
+use super::names::{fence_node, root_node};
+use super::protocol::{Acl, Code, NewNode, NodeKind, Reply, Request, Stat};
 use super::session::{Failure, Session};
 use crate::base::error::{Error, ErrorKind, Result};
 
@@ -37,12 +37,16 @@ impl FenceOffset {
 
     /// Reads the offset, unless it is cached. This also checks that the client may use the chroot.
     pub(super) async fn prepare(&self, session: &Session, chroot: &str) -> Result<()> {
-        self.known.get_or_try_init(|| self.read_or_create(session, chroot)).await.map(drop)
+        let read = || async {
+            session.acl.prepare(session, chroot).await?;
+            self.read_or_create(session, chroot).await
+        };
+        self.known.get_or_try_init(read).await.map(drop)
     }
 
     /// As [`prepare`](Self::prepare), for a client that needs no offset and must write nothing.
     pub(super) async fn prepare_observer(&self, session: &Session, chroot: &str) -> Result<()> {
-        let path = if chroot.is_empty() { "/" } else { chroot };
+        let path = root_node(chroot);
         let check = || async {
             match session.request(Request::Read { path: path.to_owned(), watch: false }).await {
                 Ok(_) => Ok(()),
@@ -56,12 +60,15 @@ impl FenceOffset {
     /// Reads the offset, and raises it if necessary. Creates its node if that is missing.
     pub(super) async fn read_or_create(&self, session: &Session, chroot: &str) -> Result<()> {
         let path = fence_node(chroot);
-        let others = session.others();
+        let acl = session.acl.get();
+        let is_private = acl != Acl::Open;
         let read = || session.request(Request::Read { path: path.clone(), watch: false });
         let reply = match read().await {
             Err(Failure::Refused(Code::NO_NODE)) => {
                 let first = offset(0, session.newest_zxid(), session.unix_time());
-                match session.create(&path, NodeKind::Persistent, first.to_string(), others).await {
+                let data = first.to_string().into_bytes();
+                let node = NewNode { path: path.clone(), data, kind: NodeKind::Persistent, acl };
+                match session.request(Request::Create(node)).await {
                     Err(Failure::Refused(Code::NO_NODE)) => return Err(no_chroot(chroot)),
                     Ok(_) | Err(Failure::Refused(Code::NODE_EXISTS)) => read().await,
                     failed => failed,
@@ -77,8 +84,8 @@ impl FenceOffset {
         let mut known = parse(&data).ok_or_else(|| unreadable(&path))?;
         let present = offset(known, session.newest_zxid(), session.unix_time());
         // Raise the offset if the fences are behind the time. With a private ACL, write anyway:
-        // that proves that this client is logged in as the node's owner.
-        if present > known || others == Others::Nothing {
+        // that proves that the ACL admits this client.
+        if present > known || is_private {
             let data = present.to_string().into_bytes();
             let raise = Request::Write { path: path.clone(), data, version: stat.version };
             match session.request(raise).await {

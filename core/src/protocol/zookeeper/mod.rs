@@ -4,13 +4,16 @@
 //! - `session` keeps a session alive, and knows until when its leases are valid.
 //! - `sessions` tracks a client's sessions and claims, and `quota` limits the claims per session.
 //! - `contender` is one claim in a queue, and `slots` takes its slot of a semaphore.
+//! - `creation` creates a claim's node, and `acl` chooses who may use it.
 //! - `names` has the node layouts, which are shared with Curator and kazoo.
 //!
 //! This file maps requests to them. All of it runs on [`tasks`], without a socket, a thread or a
 //! clock.
 
+mod acl;
 pub(crate) mod connection;
 mod contender;
+mod creation;
 mod ensemble;
 mod errors;
 mod fence;
@@ -32,7 +35,7 @@ mod tests;
 use std::sync::Arc;
 
 pub(crate) use self::ensemble::Ensemble;
-use self::names::lock_node;
+use self::names::{lock_node, root_node};
 use self::protocol::Code;
 use self::session::Failure;
 pub(crate) use self::sessions::EnsembleClient;
@@ -152,7 +155,7 @@ impl EnsembleClient {
             }
             Request::Names => {
                 let (session, chroot) = (self.any_session().await?, &self.ensemble.url.chroot);
-                let root = if chroot.is_empty() { "/" } else { chroot };
+                let root = root_node(chroot);
                 let names = inspect::names(&session, root).await;
                 names.map(Response::Names).map_err(|failure| failure.into_error(root))
             }
@@ -164,7 +167,10 @@ impl EnsembleClient {
             // Only the command reads the reports, so they stay out of the WebAssembly module.
             Request::Info if cfg!(target_family = "wasm") => Ok(Response::Info(Vec::new())),
             Request::Info => Ok(Response::Info(report::reports(&self.ensemble, deadline).await)),
-            Request::LetLapse { .. } => Ok(Response::Done),
+            Request::LetLapse { claim } => {
+                self.delete_after_ttl(claim);
+                Ok(Response::Done)
+            }
             Request::FenceRefresh { .. } => Ok(Response::FenceRefresh(None)),
             Request::Expire(_) => Err(needs_redis("an expiry that the server owns")),
             Request::ReleaseAll { .. } | Request::ExpireAll { .. } => {

@@ -1,5 +1,6 @@
 //! Names the nodes of locks and claims, as programs with Curator or kazoo do.
 
+use super::protocol::NodeKind;
 use crate::base::token::Token;
 use crate::base::url::Layout;
 use crate::protocol::Mode;
@@ -64,7 +65,27 @@ pub(super) fn fence_node(chroot: &str) -> String {
     format!("{chroot}/{FENCE_NODE}")
 }
 
+/// The path of the node that has all locks under it.
+pub(super) const fn root_node(chroot: &str) -> &str {
+    if chroot.is_empty() { "/" } else { chroot }
+}
+
+/// The path of a node that no client creates. No lock has such a name.
+pub(super) fn absent_node(chroot: &str) -> String {
+    format!("{chroot}/%absent%")
+}
+
 impl Layout {
+    /// How long a lock's own node stays.
+    pub(super) const fn lock_node_kind(self) -> NodeKind {
+        match self {
+            Self::Curator | Self::CuratorReadWrite => NodeKind::Container,
+            // Kazoo's `Lock` creates the node only at its first acquire, and fails if it is gone
+            // later.
+            Self::Kazoo => NodeKind::Persistent,
+        }
+    }
+
     /// Returns the prefix of a claim's node, to which the server appends a sequence number. It
     /// contains a hash of the owner token, by which the client finds the node if the reply to its
     /// creation is lost.

@@ -6,16 +6,9 @@ use super::jute::{Reader, Writer};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     /// Makes a node.
-    Create {
-        /// The path; a node in a queue gets a number at the end.
-        path: String,
-        /// The node's data.
-        data: Vec<u8>,
-        /// How long the node stays.
-        kind: NodeKind,
-        /// What users other than ours may do with the node.
-        others: Others,
-    },
+    Create(NewNode),
+    /// Makes all of these nodes in one transaction, or none.
+    CreateAll(Vec<NewNode>),
     /// Deletes this node.
     Delete(String),
     /// Asks whether this node exists.
@@ -36,6 +29,8 @@ pub enum Request {
         /// The version that the node must still have, as its [`Stat`] says; -1 for any.
         version: i32,
     },
+    /// Asks for a node's ACL.
+    ReadAcl(String),
     /// Asks for the names of the nodes under this one.
     Children(String),
     /// Checks through the leader and a quorum whether these nodes exist. The server has caught up
@@ -46,6 +41,19 @@ pub enum Request {
     Sync(String),
     /// Ends the session.
     Close,
+}
+
+/// A node to be made.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewNode {
+    /// The path; a node in a queue gets a number at the end.
+    pub path: String,
+    /// The node's data.
+    pub data: Vec<u8>,
+    /// How long the node stays.
+    pub kind: NodeKind,
+    /// Who may use the node.
+    pub acl: Acl,
 }
 
 /// How long a node stays.
@@ -61,13 +69,33 @@ pub enum NodeKind {
     Container,
 }
 
-/// The permissions of users other than the one that makes a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Others {
-    /// Other users have all permissions on the node.
-    Everything,
-    /// Other users have no permissions on the node.
-    Nothing,
+/// The users that may use a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Acl {
+    /// Every user has all permissions.
+    Open,
+    /// The user that makes the node has all permissions, and other users have none.
+    Creator,
+    /// These users have these permissions.
+    Entries(Vec<AclEntry>),
+}
+
+/// The permissions of one user, or of a group such as a range of addresses.
+#[derive(Clone, PartialEq, Eq)]
+pub struct AclEntry {
+    /// The permissions, as the server's bits.
+    pub permissions: i32,
+    /// How the server recognizes the user, such as `digest` or `ip`.
+    pub scheme: String,
+    /// The user. With `digest`, this includes the hash of the password.
+    pub id: String,
+}
+
+/// Leaves out the id, as a password can be guessed from its hash.
+impl std::fmt::Debug for AclEntry {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "AclEntry({}, {})", self.scheme, self.permissions)
+    }
 }
 
 /// The reply to a successful request.
@@ -80,6 +108,10 @@ pub enum Reply {
         /// The node's metadata.
         stat: Stat,
     },
+    /// The paths of the nodes that one transaction has made.
+    CreatedAll(Vec<String>),
+    /// The entries of a node's ACL.
+    Acl(Vec<AclEntry>),
     /// The node exists, or was written to.
     Found(Stat),
     /// The node was read.
@@ -160,7 +192,10 @@ impl Code {
 }
 
 const ALL_PERMISSIONS: i32 = 31;
+const CREATE: i32 = 1;
 const CHECK: i32 = 13;
+const CREATE_WITH_STAT: i32 = 15;
+const CREATE_CONTAINER: i32 = 19;
 const FAILED: i32 = -1;
 /// The longest request with many checks, in bytes. A server closes the connection if a request is
 /// longer than its `jute.maxbuffer`, which is 1 MB by default, but may be set lower.
@@ -171,22 +206,29 @@ const CHECK_SIZE: usize = 17;
 impl Request {
     const fn operation(&self) -> i32 {
         match self {
-            Self::Create { kind: NodeKind::Container, .. } => 19,
-            Self::Create { .. } => 15,
+            Self::Create(node) => node.operation_or(CREATE_WITH_STAT),
             Self::Delete(_) => 2,
             Self::Exists(_) => 3,
             Self::Read { .. } => 4,
             Self::Write { .. } => 5,
+            Self::ReadAcl(_) => 6,
             Self::Children(_) => 8,
             Self::Sync(_) => 9,
-            Self::Check(_) => 14,
+            Self::Check(_) | Self::CreateAll(_) => 14,
             Self::Close => -11,
         }
     }
 
     /// Whether the request goes through the leader and a quorum.
     pub const fn needs_quorum(&self) -> bool {
-        matches!(self, Self::Create { .. } | Self::Delete(_) | Self::Write { .. } | Self::Check(_))
+        matches!(
+            self,
+            Self::Create(_)
+                | Self::CreateAll(_)
+                | Self::Delete(_)
+                | Self::Write { .. }
+                | Self::Check(_)
+        )
     }
 
     /// Splits a check of these nodes into as few requests as the size limit allows, each with the
@@ -211,19 +253,12 @@ impl Request {
     pub fn encode(&self, number: i32) -> Vec<u8> {
         let begun = Writer::new().int(number).int(self.operation());
         let written = match self {
-            Self::Create { path, data, kind, others } => {
-                let (scheme, id) = match others {
-                    Others::Everything => ("world", "anyone"),
-                    Others::Nothing => ("auth", ""),
+            Self::Create(node) => node.write(begun),
+            Self::CreateAll(nodes) => {
+                let create = |begun: Writer, node: &NewNode| {
+                    node.write(begun.int(node.operation_or(CREATE)).flag(false).int(-1))
                 };
-                let flags = match kind {
-                    NodeKind::Persistent => 0,
-                    NodeKind::OfSession => 1,
-                    NodeKind::InLine => 3,
-                    NodeKind::Container => 4,
-                };
-                let node = begun.text(path).bytes(data);
-                node.int(1).int(ALL_PERMISSIONS).text(scheme).text(id).int(flags)
+                nodes.iter().fold(begun, create).int(-1).flag(true).int(-1)
             }
             // -1 stands for any version.
             Self::Delete(path) => begun.text(path).int(-1),
@@ -236,7 +271,7 @@ impl Request {
                 };
                 paths.iter().fold(begun, check).int(-1).flag(true).int(-1)
             }
-            Self::Sync(path) => begun.text(path),
+            Self::Sync(path) | Self::ReadAcl(path) => begun.text(path),
             Self::Close => begun,
         };
         written.finish()
@@ -245,9 +280,11 @@ impl Request {
     /// Parses the reply to this request; `None` if it is malformed.
     pub(super) fn read_reply(&self, mut reply: Reader<'_>) -> Option<Result<Reply, Code>> {
         Some(Ok(match self {
-            Self::Create { .. } => {
+            Self::Create(_) => {
                 Reply::Created { path: reply.text()?, stat: Stat::read(&mut reply)? }
             }
+            Self::CreateAll(_) => return read_creations(&mut reply),
+            Self::ReadAcl(_) => Reply::Acl(read_acl(&mut reply)?),
             Self::Exists(_) | Self::Write { .. } => Reply::Found(Stat::read(&mut reply)?),
             Self::Read { .. } => {
                 Reply::Data { data: reply.bytes()?.to_vec(), stat: Stat::read(&mut reply)? }
@@ -256,6 +293,60 @@ impl Request {
             Self::Check(_) => return read_checks(&mut reply),
             Self::Delete(_) | Self::Sync(_) | Self::Close => Reply::Done,
         }))
+    }
+}
+
+impl NewNode {
+    /// Returns the operation that creates this node: `usual`, unless it is a container.
+    const fn operation_or(&self, usual: i32) -> i32 {
+        if matches!(self.kind, NodeKind::Container) { CREATE_CONTAINER } else { usual }
+    }
+
+    fn write(&self, request: Writer) -> Writer {
+        let request = request.text(&self.path).bytes(&self.data);
+        let request = match &self.acl {
+            Acl::Open => request.int(1).int(ALL_PERMISSIONS).text("world").text("anyone"),
+            Acl::Creator => request.int(1).int(ALL_PERMISSIONS).text("auth").text(""),
+            Acl::Entries(entries) => {
+                let request = request.int(i32::try_from(entries.len()).unwrap_or(i32::MAX));
+                entries.iter().fold(request, |request, entry| {
+                    request.int(entry.permissions).text(&entry.scheme).text(&entry.id)
+                })
+            }
+        };
+        request.int(match self.kind {
+            NodeKind::Persistent => 0,
+            NodeKind::OfSession => 1,
+            NodeKind::InLine => 3,
+            NodeKind::Container => 4,
+        })
+    }
+}
+
+fn read_acl(reply: &mut Reader<'_>) -> Option<Vec<AclEntry>> {
+    let count = reply.int()?;
+    let entry =
+        |_| Some(AclEntry { permissions: reply.int()?, scheme: reply.text()?, id: reply.text()? });
+    (0..count).map(entry).collect()
+}
+
+fn read_creations(reply: &mut Reader<'_>) -> Option<Result<Reply, Code>> {
+    let mut paths = Vec::new();
+    loop {
+        match (reply.int()?, reply.flag()?, reply.int()?) {
+            (_, true, _) => return Some(Ok(Reply::CreatedAll(paths))),
+            (CREATE, ..) => paths.push(reply.text()?),
+            (CREATE_WITH_STAT, ..) => {
+                paths.push(reply.text()?);
+                Stat::read(reply)?;
+            }
+            // The operations before the one that has failed have the code 0.
+            (FAILED, ..) => match reply.int()? {
+                0 => {}
+                code => return Some(Err(Code(code))),
+            },
+            _ => return None,
+        }
     }
 }
 
@@ -297,12 +388,12 @@ mod tests {
 
     #[test]
     fn a_node_is_made_as_the_server_reads_it() {
-        let request = Request::Create {
+        let request = Request::Create(NewNode {
             path: "/a".to_owned(),
             data: b"d".to_vec(),
             kind: NodeKind::InLine,
-            others: Others::Everything,
-        };
+            acl: Acl::Open,
+        });
         let sent = request.encode(7);
         let mut sent = Reader(&sent[4..]);
         assert_eq!((sent.int(), sent.int()), (Some(7), Some(15)));

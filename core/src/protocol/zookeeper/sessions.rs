@@ -321,7 +321,7 @@ impl EnsembleClient {
             extended[place] = match refused.as_ref().map(|refused| refused[number]) {
                 Ok(None) => {
                     let until = contender.session.valid_until();
-                    contender.set_lease(until);
+                    contender.prolong_lease(until);
                     watch_own_node(&contender);
                     Ok(Some(until))
                 }
@@ -404,6 +404,21 @@ impl EnsembleClient {
                     );
                     return;
                 }
+            }
+        });
+    }
+
+    /// Keeps the node of a lease that its holder has left for this claim's TTL, and then deletes it.
+    pub(super) fn delete_after_ttl(&self, claim: &Claim) {
+        let Some(contender) = self.find_contender(&claim.token) else { return };
+        let end = tasks::now() + claim.ttl();
+        contender.prolong_lease(end);
+        let client = self.weak_self.clone();
+        let token = claim.token;
+        tasks::spawn(async move {
+            tasks::sleep_until(end).await;
+            if let Some(client) = client.upgrade() {
+                client.delete_in_background(&token);
             }
         });
     }

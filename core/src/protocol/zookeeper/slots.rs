@@ -2,7 +2,7 @@
 
 use super::errors::foreign_data_error;
 use super::names::slot_node;
-use super::protocol::{Code, NodeKind, Reply, Request};
+use super::protocol::{Code, NewNode, NodeKind, Reply, Request};
 use super::queue::Queue;
 use super::reservations::Reservations;
 use super::session::{Failure, Session};
@@ -101,12 +101,12 @@ impl SlotTaker<'_> {
     /// also have from an earlier try whose reply was lost.
     async fn create(&self, slot: u16) -> Result<bool> {
         let path = slot_node(self.lock, slot);
-        let creation = self.session.send(Request::Create {
+        let creation = self.session.send(Request::Create(NewNode {
             path: path.clone(),
             data: self.node.as_bytes().to_vec(),
             kind: NodeKind::OfSession,
-            others: self.session.others(),
-        });
+            acl: self.session.acl.get(),
+        }));
         let read = self.session.send(Request::Read { path, watch: false });
         match (creation.reply().await, read.reply().await) {
             (Ok(_), _) => Ok(true),

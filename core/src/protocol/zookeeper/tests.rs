@@ -1,5 +1,7 @@
 //! Tests the timing on which a lease's validity relies, with a fake server and a simulated clock.
 
+mod new_locks;
+
 use std::time::Duration;
 
 use super::jute::{Reader, Writer};
@@ -19,8 +21,9 @@ const READ: i32 = 4;
 const WRITE: i32 = 5;
 const CHILDREN: i32 = 8;
 const SYNC: i32 = 9;
-const CHECK: i32 = 14;
+const MULTI: i32 = 14;
 const CREATE: i32 = 15;
+const CREATE_CONTAINER: i32 = 19;
 const CLOSE: i32 = -11;
 
 /// Drives a client, and fakes a server that has one lock.
@@ -36,6 +39,7 @@ struct Simulation {
     skip: usize,
     /// The bytes that the client has sent on the newest connection, and the server has not served.
     unserved: Vec<u8>,
+    has_lock_node: bool,
     /// The names of the nodes in the lock's queue.
     queue: Vec<String>,
     /// The queue as a follower shows it until it catches up with the leader.
@@ -64,6 +68,7 @@ impl Simulation {
             is_reachable: true,
             skip: 0,
             unserved: Vec::new(),
+            has_lock_node: true,
             queue: Vec::new(),
             stale_queue: None,
             deletions: 0,
@@ -159,14 +164,26 @@ impl Simulation {
             (0..13).fold(response.long(70).long(written), |response, _| response.int(0))
         };
         let operation = request.int().unwrap();
-        if [CREATE, DELETE, SYNC, CHECK].contains(&operation) {
+        if [CREATE, DELETE, SYNC, MULTI].contains(&operation) {
             self.stale_queue = None;
         }
         match operation {
-            CREATE => {
-                let path = format!("{}{:010}", request.text().unwrap(), self.queue.len());
-                self.queue.push(path["/x/".len()..].to_owned());
-                stat(header.text(&path))
+            CREATE | CHILDREN if !self.has_lock_node => {
+                Writer::new().int(number).long(70).int(Code::NO_NODE.0)
+            }
+            CREATE => stat(header.text(&self.create_claim(request))),
+            MULTI if Reader(request.0).int() == Some(CREATE_CONTAINER) => {
+                let result = if std::mem::replace(&mut self.has_lock_node, true) {
+                    let failed =
+                        |reply: Writer, code| reply.int(-1).flag(false).int(code).int(code);
+                    failed(failed(header, Code::NODE_EXISTS.0), -2)
+                } else {
+                    // The claim's path follows two headers of 9 bytes, and a container of 41.
+                    let path = self.create_claim(Reader(&request.0[59..]));
+                    let container = stat(header.int(CREATE).flag(false).int(0).text("/x"));
+                    container.int(1).flag(false).int(0).text(&path)
+                };
+                result.int(-1).flag(true).int(-1)
             }
             DELETE => {
                 self.deletions += 1;
@@ -191,10 +208,17 @@ impl Simulation {
                 stat(header)
             }
             EXISTS => stat(header),
-            CHECK => header.int(-1).flag(true).int(-1),
+            MULTI => header.int(-1).flag(true).int(-1),
             CLOSE => header,
             other => panic!("the fake server has no operation {other}"),
         }
+    }
+
+    /// Adds the node of a request to the queue, and returns its path.
+    fn create_claim(&mut self, mut request: Reader<'_>) -> String {
+        let path = format!("{}{:010}", request.text().unwrap(), self.queue.len());
+        self.queue.push(path["/x/".len()..].to_owned());
+        path
     }
 
     fn break_connection(&mut self) {
@@ -321,6 +345,27 @@ fn a_resumed_session_deletes_the_nodes_of_expired_leases_at_once() {
     simulation.pass(TIMEOUT * 3 / 4);
     simulation.serve();
     assert_eq!(simulation.queue, [""; 0]);
+}
+
+#[test]
+fn a_lease_that_is_left_to_lapse_ends_at_its_ttl() {
+    for ttl_ms in [1_500, 30_500] {
+        let mut simulation = Simulation::connected();
+        let claim = simulation.attempt();
+        simulation.serve();
+        let claim = Arc::new(Claim { ttl_ms, ..Claim::clone(&claim) });
+        let end = simulation.now + claim.ttl();
+        simulation.submit(Request::LetLapse { claim: claim.clone() });
+        // A renewal that was under way does not move the end.
+        simulation.submit(Request::Extend { claims: vec![claim] });
+        simulation.serve();
+        while !simulation.queue.is_empty() {
+            simulation.fire_next_timer();
+            simulation.serve();
+            assert!(simulation.now <= end);
+        }
+        assert_eq!(simulation.now, end);
+    }
 }
 
 #[test]

@@ -245,6 +245,7 @@ impl Session {
                     if login.is_none() {
                         break;
                     }
+                    stream.write(&connection.take_output());
                 }
                 Some(Event::LoggedIn(true)) => break,
                 Some(Event::LoggedIn(false)) => return Err(errors::login()),

@@ -36,11 +36,12 @@ use std::time::Duration;
 use rustc_hash::FxHashMap;
 use tokio::sync::{Notify, oneshot};
 
+use super::acl::NodeAcl;
 use super::connection::{ConnectionState, Ticket};
 use super::ensemble::Ensemble;
 use super::fence::{self, FenceOffset};
 use super::names::fence_node;
-use super::protocol::{Code, NodeKind, Others, Reply, Request};
+use super::protocol::{Code, Reply, Request};
 use super::queue::Queue;
 use super::quota::ReservedBytes;
 use crate::base::clock::{Moment, valid_until};
@@ -102,6 +103,7 @@ pub(super) struct Session {
     work: Notify,
     /// Notified when connecting has succeeded or failed.
     connection_changed: Notify,
+    pub(super) acl: NodeAcl,
     pub(super) fences: FenceOffset,
     fence_node: String,
     /// The bytes of the session's quota that claims have reserved.
@@ -207,6 +209,7 @@ impl Session {
         let (fences, fence_node) = (FenceOffset::default(), fence_node(&ensemble.url.chroot));
         let (state, reserved) = (Mutex::new(state), ReservedBytes::default());
         Self {
+            acl: NodeAcl::new(&ensemble.url),
             ensemble,
             ttl_ms,
             requested_timeout_ms,
@@ -225,11 +228,6 @@ impl Session {
 
     pub(super) fn has_ended(&self) -> bool {
         self.state().ended
-    }
-
-    /// What other users may do with our nodes.
-    pub(super) fn others(&self) -> Others {
-        self.ensemble.others()
     }
 
     /// The time since 1970.
@@ -452,18 +450,6 @@ impl Session {
             }
         }
         Ok(refused)
-    }
-
-    /// Creates a node, and waits for the reply.
-    pub(super) async fn create(
-        &self,
-        path: &str,
-        kind: NodeKind,
-        data: String,
-        others: Others,
-    ) -> Response {
-        let (path, data) = (path.to_owned(), data.into_bytes());
-        self.request(Request::Create { path, data, kind, others }).await
     }
 }
 
