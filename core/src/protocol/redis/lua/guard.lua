@@ -65,8 +65,10 @@ local function keep(L, F, ends_before)
   local ends, H = call('PTTL', L) + clock(), side_key(F, 'h')
   -- After a step back of the clock, L is cut to its TTL. The late ends in h would rebuild it again and again, so cut those, too.
   if is_shared and (last_end(H) or 0) > ends + 1000 then
-    local late = call('ZRANGE', H, integer((ends + 1) * SLOTS), '+inf', 'BYSCORE', 'WITHSCORES')
-    for i = 1, #late, 2 do call('ZADD', H, integer(ends * SLOTS + late[i + 1] % SLOTS), late[i]) end
+    while last_end(H) > ends do
+      local last = call('ZRANGE', H, '-1', '-1', 'WITHSCORES')
+      call('ZADD', H, integer(ends * SLOTS + last[2] % SLOTS), last[1])
+    end
   end
   if call('PTTL', F) == -1 and math.abs(ends - (ends_before or 0)) <= 1 then return false end
   -- The record loses its expiry last, so that a failure leaves no key that the ledger does not lead to.
