@@ -176,10 +176,34 @@ pub(super) fn group() -> Option<Pid> {
 
 /// Returns the ancestors of this process, starting with its parent.
 pub(super) fn ancestors() -> impl Iterator<Item = i32> {
-    let all: HashMap<i32, i32> = processes::list()
-        .into_iter()
-        .map(|process| (process.pid.as_raw_pid(), process.parent))
-        .collect();
-    let parent = move |pid: &i32| all.get(pid).copied().filter(|&parent| parent > 0);
+    let parent = |&pid: &i32| {
+        processes::read(Pid::from_raw(pid)?).map(|process| process.parent).filter(|&it| it > 0)
+    };
     std::iter::successors(parent(&getpid().as_raw_pid()), parent)
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::process::{Command, Stdio};
+
+    use super::*;
+
+    fn count_reads() -> usize {
+        let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+        counters.lines().find_map(|line| line.strip_prefix("syscr: ")).unwrap().parse().unwrap()
+    }
+
+    #[test]
+    fn only_the_ancestors_are_read() {
+        let start = |_| Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
+        let others: Vec<_> = (0..100).map(start).collect();
+        let before = count_reads();
+        let found: Vec<_> = ancestors().collect();
+        let reads = count_reads() - before;
+        for mut other in others {
+            other.wait().unwrap();
+        }
+        assert_eq!(found[0].cast_unsigned(), std::os::unix::process::parent_id());
+        assert!(reads <= 10 * (found.len() + 2), "{reads} reads for {found:?}");
+    }
 }
