@@ -18,6 +18,7 @@ import test_reentrant
 import test_schedulers
 import test_services
 import test_several_locks
+import test_zookeeper
 from pages import ROOT, all_examples, marked
 from programs import PYTHON, run, rust_program
 
@@ -34,6 +35,7 @@ MODULES = [
     test_schedulers,
     test_services,
     test_several_locks,
+    test_zookeeper,
 ]
 # Examples that this suite only compares with their files.
 COMPARED_ONLY = {
