@@ -134,14 +134,15 @@ def test_new_nodes_follow_a_change_of_the_paths_acl(
     host: str, path: str, operator: KazooClient
 ) -> None:
     operator.set_acls(path, acl_of(shop="cdrwa", billing="cdrwa"))
-    with connect(f"{host}{path}?acl=inherit", "shop") as shop, shop.lock("old", shared=True):
+    with connect(f"{host}{path}?acl=inherit", "shop") as shop:
+        operator.create(f"{path}/old", acl=operator.get_acls(path)[0])
         for name, timeout in [("waited", None), ("tried", 0), ("old", None)]:
             acl = acl_of(shop="cdrwa", **{name: "r"})
             operator.set_acls(path, acl)
-            with shop.lock(name, shared=True).acquire(timeout=timeout):
+            with shop.lock(name).acquire(timeout=timeout):
                 node = f"{path}/{name}"
-                newest = max(operator.get_children(node), key=lambda child: child[-10:])
-                assert operator.get_acls(f"{node}/{newest}")[0] == acl
+                [claim] = operator.get_children(node)
+                assert operator.get_acls(f"{node}/{claim}")[0] == acl
                 assert (operator.get_acls(node)[0] == acl) == (name != "old")
 
 
