@@ -47,8 +47,7 @@ fn a_connection_keeps_its_promises_in_every_short_story() {
 #[test]
 fn a_chain_with_any_one_change_is_trusted_only_if_it_is_valid() {
     let (_, chain) = TARGETS.into_iter().find(|(name, _)| *name == "chain").unwrap();
-    // A server, an intermediate CA and a root, with revocation lists. webpki gives a second opinion
-    // only on the first kind of server certificate.
+    // A server, an intermediate CA and a root, with revocation lists.
     // The last of each certificate's eight bytes chooses its flaw.
     let values = |at: usize| if at.is_multiple_of(8) { 1..10 } else { 1..3 };
     for kind in 0..3 {

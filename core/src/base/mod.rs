@@ -20,6 +20,7 @@ pub(crate) mod mode;
 pub(crate) mod numbered;
 pub(crate) mod options;
 pub(crate) mod panics;
+pub(crate) mod password_origin;
 pub(crate) mod platform;
 pub(crate) mod recovery_pause;
 pub(crate) mod sync;

@@ -58,7 +58,7 @@ pub mod zookeeper {
 /// The checks of a server's certificates, for the fuzzer.
 #[cfg(feature = "postgres")]
 pub mod tls {
-    pub use crate::native::net::tls::offline::{Rules, Verification};
+    pub use crate::native::net::tls::offline::Verification;
 }
 
 /// The decoder of PostgreSQL's messages, for the fuzzer.

@@ -136,6 +136,8 @@ fn a_rotated_token_is_read_again() {
     eventually("the old token is invalid", || namespace.status_for(&old) == Some(401));
     let error = Client::connect_with(&namespace.url(), options()).unwrap_err();
     assert!(error.kind() == ErrorKind::Denied && !error.to_string().contains(&old), "{error}");
+    let origin = format!("the token came from the file {}", file.display());
+    assert!(error.to_string().contains(&origin), "{error}");
     fs::write(&file, namespace.issue_token(&Value::Null)).unwrap();
     leases[0].renew().unwrap();
     // A function that is slow on a busy machine serves only a later connection.

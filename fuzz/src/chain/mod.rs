@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use fencelock::model::tls::{Rules, Verification};
+use fencelock::model::tls::Verification;
 
 use crate::bytes::Bytes;
 
@@ -177,13 +177,12 @@ pub(crate) fn run(data: &[u8]) {
     let trusted: Vec<_> = trusted.map(|(_, bytes)| bytes.clone()).collect();
     let file = (!case.lists.is_empty()).then(|| ListFile::write(&case.lists));
     let revocation_file = file.as_ref().map(|file| &*file.0);
-    let verification = Verification { trusted: &trusted, revocation_file, host: HOST, now: NOW };
-    for rules in
-        [Rules::Given, Rules::OpenSsl { needs_root: true }, Rules::OpenSsl { needs_root: false }]
-    {
-        match verification.verify(rules, &sent) {
-            Ok(()) => assert!(case.may_be_trusted(rules), "{rules:?} trusts {case:#?}"),
-            Err(error) => assert!(!is_flawless, "{rules:?} refuses {case:#?}: {error}"),
+    for needs_root in [true, false] {
+        let verification =
+            Verification { trusted: &trusted, revocation_file, host: HOST, needs_root, now: NOW };
+        match verification.verify(&sent) {
+            Ok(()) => assert!(case.may_be_trusted(needs_root), "{needs_root}: trusts {case:#?}"),
+            Err(error) => assert!(!is_flawless, "{needs_root}: refuses {case:#?}: {error}"),
         }
     }
 }

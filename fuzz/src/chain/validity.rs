@@ -1,7 +1,5 @@
 //! Decides from the properties of a case, and not from its bytes, whether its server may be trusted.
 
-use fencelock::model::tls::Rules;
-
 use super::{Case, Certificate, Flaw, HOST, Kind, NAMES, WILDCARD};
 
 /// The last number of the id of `subjectAltName`.
@@ -29,57 +27,48 @@ impl Certificate<'_> {
             || matches!(self.flaw, Flaw::AnyExtension { id: ALTERNATIVE_NAME, .. })
     }
 
-    /// Whether this certificate may be the next one of a chain. webpki ignores a CA's key usage.
-    fn may_extend(&self, chain: &[&Self], rules: Rules) -> bool {
+    /// Whether this certificate may be the next one of a chain.
+    fn may_extend(&self, chain: &[&Self]) -> bool {
         let is_ca = self.kind == Kind::Ca || self.kind == Kind::Version1 && self.is_trusted;
         is_ca
             && match self.flaw {
-                Flaw::SignsNothing => rules == Rules::Given,
                 Flaw::SignsNoCa => chain[1..].iter().all(|below| below.is_self_issued()),
-                Flaw::ForOtherDomain => false,
+                Flaw::SignsNothing | Flaw::ForOtherDomain => false,
                 _ => self.is_usable(),
             }
     }
 }
 
 impl Case<'_> {
-    pub(super) fn may_be_trusted(&self, rules: Rules) -> bool {
+    pub(super) fn may_be_trusted(&self, needs_root: bool) -> bool {
         // Nothing checks a trusted certificate's signature, so damage may give it any properties.
         if self.certificates.iter().any(|one| one.is_trusted && one.is_damaged()) {
             return true;
         }
         let leaf = &self.certificates[0];
-        // `tls_ca` may be the server's own certificate, whatever that is meant for.
-        let is_pinned = rules == Rules::Given && leaf.is_trusted && leaf.flaw == Flaw::ForClients;
-        leaf.may_name_host() && (is_pinned || leaf.is_usable() && self.can_complete(&[leaf], rules))
+        leaf.may_name_host() && leaf.is_usable() && self.can_complete(&[leaf], needs_root)
     }
 
     /// Whether a valid chain to a trusted certificate begins with these certificates.
-    fn can_complete(&self, chain: &[&Certificate<'_>], rules: Rules) -> bool {
+    fn can_complete(&self, chain: &[&Certificate<'_>], needs_root: bool) -> bool {
         let last = chain[chain.len() - 1];
-        let may_end = if last.is_self_issued() {
-            self.passes_lists(last, last, rules)
-        } else {
-            rules != Rules::OpenSsl { needs_root: true }
-        };
+        let may_end =
+            if last.is_self_issued() { self.passes_lists(last, last) } else { !needs_root };
         if last.is_trusted && may_end {
             return true;
         }
         self.certificates.iter().filter(|next| !chain.contains(next)).any(|next| {
-            // Of a trusted certificate, webpki uses only the subject, the key and the name constraints.
-            let is_anchor =
-                rules == Rules::Given && next.is_trusted && next.flaw != Flaw::ForOtherDomain;
             (last.issuer, last.signer) == (next.subject, next.key)
                 && !last.is_damaged()
-                && (is_anchor || next.may_extend(chain, rules))
-                && self.passes_lists(last, next, rules)
-                && self.can_complete(&[chain, &[next]].concat(), rules)
+                && next.may_extend(chain)
+                && self.passes_lists(last, next)
+                && self.can_complete(&[chain, &[next]].concat(), needs_root)
         })
     }
 
     /// Whether the issuer has a current list, and has not surely revoked the certificate.
-    fn passes_lists(&self, one: &Certificate<'_>, issuer: &Certificate<'_>, rules: Rules) -> bool {
-        if rules == Rules::Given || self.lists.is_empty() {
+    fn passes_lists(&self, one: &Certificate<'_>, issuer: &Certificate<'_>) -> bool {
+        if self.lists.is_empty() {
             return true;
         }
         let current = self.lists.iter().filter(|list| list.is_current);

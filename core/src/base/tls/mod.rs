@@ -4,8 +4,8 @@
 pub(crate) mod handshake;
 pub(crate) mod pem_error;
 #[cfg_attr(
-    not(any(feature = "postgres", target_family = "wasm")),
-    expect(dead_code, reason = "only PostgreSQL uses all of it")
+    not(any(feature = "tls", target_family = "wasm")),
+    expect(dead_code, reason = "only the native verifier uses all of it")
 )]
 pub(crate) mod policy;
 
@@ -97,6 +97,8 @@ impl fmt::Debug for Pem {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TlsOptions {
     pub(crate) ca: Option<Pem>,
+    /// Whether `ca` adds to the system's CAs, as in redis-py, and does not replace them.
+    pub(crate) keeps_system_cas: bool,
     pub(crate) cert: Option<Pem>,
     pub(crate) key: Option<Pem>,
     pub(crate) server_name: Option<String>,
@@ -148,6 +150,7 @@ impl TlsOptions {
         }
         Ok(Self {
             ca: one("tls_ca", self.ca, url.ca)?,
+            keeps_system_cas: self.keeps_system_cas || url.keeps_system_cas,
             cert: one("tls_cert", self.cert, url.cert)?,
             key: one("tls_key", self.key, url.key)?,
             server_name: one("tls_server_name", self.server_name, url.server_name)?,

@@ -25,6 +25,10 @@ const MAX_ANNOUNCED: usize = 1000;
 /// accepts a server without a password. It is not for programs.
 const OPTIONAL_PASSWORD: &str = "_optional_password";
 
+/// The parameter by which a binding marks a URL that it has made from a Redis client whose CAs add
+/// to the system's. It is not for programs.
+const KEEP_SYSTEM_CAS: &str = "_keep_system_cas";
+
 /// The parameter by which `fencelock doctor` makes a connection fail unless all Sentinels answer,
 /// are trusted, and agree. It is not for programs.
 const COMPARE_SENTINELS: &str = "_compare_sentinels";
@@ -493,6 +497,10 @@ fn parse_query(
 ) -> Result<()> {
     let mut seen: Vec<&str> = Vec::new();
     for pair in query.split('&').filter(|pair| !matches!(*pair, "" | OPTIONAL_PASSWORD)) {
+        if pair == KEEP_SYSTEM_CAS {
+            parsed.tls.keeps_system_cas = true;
+            continue;
+        }
         if pair == COMPARE_SENTINELS {
             parsed.sentinel.get_or_insert_default().compares_all = true;
             continue;

@@ -92,6 +92,7 @@ fn tls_schemes_and_options_are_parsed() {
                   &tls_check_hostname=false&tls_min_version=1.3&danger_accept_invalid_certs=false");
     let tls = TlsOptions {
         ca: Some(Pem::file("/a b")),
+        keeps_system_cas: false,
         cert: Some(Pem::file("/c")),
         key: Some(Pem::file("/k")),
         server_name: Some("x".to_owned()),

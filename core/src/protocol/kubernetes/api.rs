@@ -19,6 +19,7 @@ use crate::base::clock::Moment;
 use crate::base::credentials::CredentialCache;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::options::ClientOptions;
+use crate::base::password_origin::PasswordOrigin;
 use crate::base::sync::Mutex;
 use crate::protocol::tasks::{now, sleep_until, timeout_at};
 
@@ -191,8 +192,8 @@ impl Api {
         loop {
             self.wait_for_pause(call, deadline).await?;
             let (head, reply) = self.exchange(call, deadline).await?;
-            let (is_status, error) =
-                (reply.body["kind"] == "Status", || refusal(reply.status, &reply.body));
+            let is_status = reply.body["kind"] == "Status";
+            let error = || self.refusal(&reply);
             match reply.status {
                 429 => {}
                 401 if !has_new_token => has_new_token = true,
@@ -215,6 +216,19 @@ impl Api {
                 500.. => return Err(self.lost(call, error())),
                 _ => return Err(error()),
             }
+        }
+    }
+
+    /// The error for a status that the caller has no use for. A 401 says where the token came from.
+    fn refusal(&self, reply: &Reply) -> Error {
+        let error = refusal(reply.status, &reply.body);
+        let origin = match self.credentials {
+            Some(_) => Some(PasswordOrigin::Function),
+            None => self.cluster.token_origin(),
+        };
+        match origin {
+            Some(origin) if reply.status == 401 => origin.add_to(error, "token"),
+            _ => error,
         }
     }
 

@@ -7,6 +7,7 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::log::{TRUST_TARGET, log};
 use crate::base::options::ClientOptions;
+use crate::base::password_origin::PasswordOrigin;
 use crate::base::platform::Platform;
 use crate::base::tls::{Pem, TlsOptions};
 use crate::base::url::{Host, KubernetesUrl, parse_password_file};
@@ -100,6 +101,11 @@ impl Cluster {
     pub(super) fn dial(&self, deadline: Moment) -> Dial {
         let to = Address::Host(self.host.clone());
         Dial { to, name: self.name(), tls: self.tls.is_some(), deadline, skip: 0 }
+    }
+
+    /// The file that [`read_token`](Self::read_token) reads.
+    pub(super) fn token_origin(&self) -> Option<PasswordOrigin> {
+        self.url.password_file.clone().map(PasswordOrigin::File)
     }
 
     /// Reads the bearer token; `None` if the client has no file for it.

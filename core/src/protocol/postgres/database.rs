@@ -11,6 +11,7 @@ use super::passfile::{self, SOCKETS};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::options::ClientOptions;
+use crate::base::password_origin::PasswordOrigin;
 use crate::base::platform::Platform;
 use crate::base::tls::policy::{HostTls, TlsPolicy, native_only_error};
 use crate::base::token::client_id_from;
@@ -195,6 +196,15 @@ impl Database {
         let (host, port) = &server.host;
         let wanted = [host, &port.to_string(), self.name(), self.user()];
         passfile::find(&self.platform, self.url.passfile.as_deref(), wanted)
+    }
+
+    /// Where [`password`](Self::password) finds the password.
+    pub(super) fn password_origin(&self) -> Option<PasswordOrigin> {
+        let url = &self.url;
+        if url.password.is_some() {
+            return Some(url.password_origin.clone().unwrap_or(PasswordOrigin::Url));
+        }
+        url.password_file.clone().or_else(|| url.passfile.clone()).map(PasswordOrigin::File)
     }
 }
 

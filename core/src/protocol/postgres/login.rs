@@ -13,6 +13,7 @@ use super::{channel_binding, errors};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::log::{TRUST_TARGET, log};
+use crate::base::password_origin::PasswordOrigin;
 use crate::base::tls::handshake::{self, Cause};
 use crate::base::tls::policy::native_only_error;
 use crate::base::url::{Binding, CertMode, SslMode};
@@ -170,7 +171,7 @@ async fn log_in(
             Message::Login(step, data) => login.step(&mut connection, step, &data).await?,
             Message::Process(id) => process = id,
             Message::Error(error) => {
-                let refused = errors::read_at_login(&connection.server, &error);
+                let refused = login.add_origin(errors::read_at_login(&connection.server, &error));
                 // RDS refuses an expired token through PAM, with the SQLSTATE of `pg_hba.conf`.
                 let may_have_expired = refused.kind() == ErrorKind::Denied
                     && login.was_challenged
@@ -213,6 +214,20 @@ struct Login<'a> {
 }
 
 impl Login<'_> {
+    /// Adds the password's origin to the server's error, if that answers a password.
+    fn add_origin(&self, error: Error) -> Error {
+        let origin = match self.password {
+            Some(_) => Some(PasswordOrigin::Function),
+            None => self.database.password_origin(),
+        };
+        match origin {
+            Some(origin) if self.was_challenged && !self.is_finished => {
+                origin.add_to(error, "password")
+            }
+            _ => error,
+        }
+    }
+
     async fn step(&mut self, connection: &mut Connection, step: u32, data: &[u8]) -> Result<()> {
         let password = || match self.password {
             Some(password) => Ok(password.to_owned()),

@@ -32,6 +32,7 @@ use super::slots::SLOT_CHANNEL;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::log::log;
+use crate::base::password_origin::PasswordOrigin;
 
 const WATERMARK_REFUSED: &str = "the server refuses the key that ends in watermark:fl:w, so each \
     lock's name stays on it for the fence_retention (7 days by default); allow the user that key";
@@ -62,6 +63,7 @@ pub struct ConnectionState<T> {
     needed_reset: bool,
     /// Whether a refused password may be the right one soon.
     password_may_change: bool,
+    password_origin: PasswordOrigin,
     unused_password: UnusedPassword,
     expected_server: ExpectedServer,
     /// Whether the server has said that it belongs to no cluster.
@@ -164,6 +166,7 @@ impl<T> ConnectionState<T> {
             is_server_full: false,
             needed_reset: false,
             password_may_change: false,
+            password_origin: PasswordOrigin::Url,
             unused_password: UnusedPassword::Fails,
             expected_server: ExpectedServer::Single,
             is_standalone: false,
@@ -195,6 +198,10 @@ impl<T> ConnectionState<T> {
     /// Makes a refused password a retryable error, as the password may be about to change.
     pub fn expect_new_password(&mut self) {
         self.password_may_change = true;
+    }
+
+    pub(super) fn set_password_origin(&mut self, origin: PasswordOrigin) {
+        self.password_origin = origin;
     }
 
     pub(super) fn set_unused_password(&mut self, effect: UnusedPassword) {
@@ -621,6 +628,11 @@ impl<T> ConnectionState<T> {
             return;
         }
         let why = errors::read(error).maybe_done();
+        let why = if error.refuses_password() {
+            self.password_origin.add_to(why, "password")
+        } else {
+            why
+        };
         let why = if self.password_may_change { why.retryable() } else { why };
         if self.outstanding.iter().any(|next| matches!(next.kind, Kind::ServerInfo)) {
             self.login_error = Some(why);

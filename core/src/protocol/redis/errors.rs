@@ -87,6 +87,11 @@ impl ServerError {
         self.has_any(&[], &["without any password", "no password is set"])
     }
 
+    /// Whether this error, as the reply to `AUTH`, is about the password.
+    pub(super) fn refuses_password(&self) -> bool {
+        self.has_any(&["WRONGPASS"], &["invalid password"]) || self.is_unused_password()
+    }
+
     /// Whether a server gives this error in place of running a script.
     fn is_refusal(&self) -> bool {
         let is_call_denied = self.code == "NOPERM" && !self.detail.contains("_script");
@@ -224,8 +229,8 @@ const KNOWN_ERRORS: [KnownError; 16] = [
         codes: &[],
         words: &["without any password"],
         kind: ErrorKind::Denied,
-        what: "the URL has a password, but the server has none",
-        advice: "leave the password out of the URL, or set one on the server",
+        what: "the client has a password, but the server has none",
+        advice: "leave the password out, or set one on the server",
     },
     KnownError {
         codes: &["WRONGPASS"],

@@ -6,7 +6,7 @@ use crate::base::error::{Error, ErrorKind};
 use crate::base::url::Layout;
 
 const LOGIN_ADVICE: &str = "log in as a user with that permission (zookeeper://user:password@…), check \
-    the password, or change the node's ACL";
+    the URL's password, or change the node's ACL";
 
 impl Failure {
     /// Converts the failure of a request about this node into a caller's error.
@@ -88,7 +88,7 @@ fn refused(code: Code, path: &str) -> Error {
 pub(super) fn login() -> Error {
     Error::new(
         ErrorKind::Denied,
-        "ZooKeeper refused the user and password",
+        "ZooKeeper refused the user and password (the password came from the URL)",
         "correct them in the URL; only digest log-ins are supported",
     )
 }

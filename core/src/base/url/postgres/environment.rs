@@ -49,8 +49,8 @@ impl<'a> Environment<'a> {
         })
     }
 
-    /// The parameters of a service, from the first file that defines it.
-    pub(super) fn service(&self, name: &str) -> Result<Vec<(&'static str, String)>> {
+    /// The first file that defines a service, and the parameters in there.
+    pub(super) fn service(&self, name: &str) -> Result<(PathBuf, Vec<(&'static str, String)>)> {
         let own = self
             .file(".pg_service.conf", ".pg_service.conf")
             .filter(|path| self.platform.exists(path));
@@ -67,7 +67,7 @@ impl<'a> Environment<'a> {
                 )
             })?;
             if let Some(parameters) = found {
-                return Ok(parameters);
+                return Ok((path, parameters));
             }
         }
         Err(Error::invalid(

@@ -16,6 +16,7 @@ use self::table::{LIBPQ, NON_LIBPQ, Rule};
 use super::{ESCAPE_ADVICE, Host, Secret, check_host_count, decode, parse_host, set_tls};
 use crate::base::count_text::counted;
 use crate::base::error::{Error, Result};
+use crate::base::password_origin::PasswordOrigin;
 use crate::base::tls::{TlsOptions, TlsVersion};
 
 /// The required level of TLS (`sslmode`), from weakest to strictest.
@@ -69,6 +70,8 @@ pub(crate) struct PostgresUrl {
     pub(crate) database: Option<String>,
     pub(crate) user: Option<String>,
     pub(crate) password: Option<Secret>,
+    /// The origin of `password`, unless that is the URL itself.
+    pub(crate) password_origin: Option<PasswordOrigin>,
     pub(crate) password_file: Option<PathBuf>,
     /// The file in the format of `.pgpass`.
     pub(crate) passfile: Option<PathBuf>,
@@ -271,7 +274,7 @@ impl PostgresUrl {
             self.service = environment.get("PGSERVICE")?;
         }
         let service = self.service.as_deref().map(|name| environment.service(name)).transpose()?;
-        let service = service.unwrap_or_default();
+        let (service_file, service) = service.unwrap_or_default();
         // libpq has no `ssl=false`, so that flag must not undo a demand for TLS in libpq's settings.
         let is_flag_off = !self.has("sslmode") && self.ssl_mode == Some(SslMode::Disable);
         if is_flag_off {
@@ -302,6 +305,13 @@ impl PostgresUrl {
                     }
                 }
             }
+        }
+        if self.password.is_some() && !self.has("password") {
+            self.password_origin = Some(if service.iter().any(|(name, _)| *name == "password") {
+                PasswordOrigin::File(service_file)
+            } else {
+                PasswordOrigin::Variable("PGPASSWORD")
+            });
         }
         if is_flag_off && self.ssl_mode.replace(SslMode::Disable) >= Some(SslMode::Require) {
             return Err(Error::invalid(

@@ -184,7 +184,12 @@ const LIBPQ_18_PARAMETERS: &str = "service=shop user=u password=p passfile=f cha
 
 #[test]
 fn each_parameter_of_libpq_does_the_same_from_every_source() {
-    let effect = |url: PostgresUrl| PostgresUrl { in_url: Vec::new(), service: None, ..url };
+    let effect = |url: PostgresUrl| PostgresUrl {
+        in_url: Vec::new(),
+        service: None,
+        password_origin: None,
+        ..url
+    };
     let unchanged = effect(read("postgres://"));
     assert_eq!(LIBPQ_18_PARAMETERS.split(' ').count(), LIBPQ.len());
     // The service is one of the sources here.

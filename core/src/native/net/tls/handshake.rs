@@ -6,6 +6,7 @@ use std::io;
 use rustls::{AlertDescription as Alert, CertificateError as Certificate};
 
 use super::Settings;
+use super::verifier::Rejection;
 use crate::base::error::Error;
 use crate::base::tls::handshake::{self, Cause};
 use crate::native::net::tcp::ServerLabel;
@@ -29,6 +30,12 @@ pub(super) fn failed(server: ServerLabel<'_>, settings: &Settings, error: &io::E
             | Certificate::NotValidYet
             | Certificate::NotValidYetContext { .. } => Cause::OutOfDate,
             problem => {
+                if let Certificate::Other(other) = problem
+                    && let Some(Rejection { why, advice }) = other.0.downcast_ref()
+                {
+                    return handshake::failed(server, Cause::BadCertificate(why), false)
+                        .advise(advice);
+                }
                 why = problem.to_string();
                 Cause::BadCertificate(&why)
             }

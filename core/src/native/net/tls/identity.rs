@@ -10,7 +10,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::CertifiedKey;
 
-use super::x509::Certificate;
+use super::x509::{Certificate, split_settings};
 use crate::base::error::{Error, Result};
 use crate::base::log::log;
 use crate::base::tls::{Pem, PemSource};
@@ -52,6 +52,7 @@ fn load(
     provider: &CryptoProvider,
 ) -> Result<CertifiedKey> {
     let chain = cert.certificates("tls_cert")?;
+    let chain: Vec<_> = chain.iter().map(|own| split_settings(own).0.into_owned()).collect();
     let refused = |why: &dyn fmt::Display, advice| {
         Error::invalid(format!("tls_cert and tls_key can't be used: {why}"), advice)
     };

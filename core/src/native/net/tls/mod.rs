@@ -1,16 +1,13 @@
 //! TLS over TCP, by rustls, which only this folder uses. Without the feature `tls`,
 //! `without_tls.rs` takes its place.
 
-mod given;
 mod handshake;
 mod identity;
-mod names;
 mod no_sigpipe;
 mod pem;
-#[cfg(feature = "postgres")]
-mod policy;
 mod rotating;
 mod settings;
+mod trust;
 mod upgrade;
 mod verifier;
 mod x509;
@@ -24,9 +21,9 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use self::no_sigpipe::NoSigpipeStream;
-#[cfg(all(feature = "model", feature = "postgres"))]
-pub(crate) use self::policy::offline;
 pub(crate) use self::settings::Settings;
+#[cfg(all(feature = "model", feature = "postgres"))]
+pub(crate) use self::trust::offline;
 pub(crate) use self::upgrade::upgrade;
 use super::silent_addresses::FirstAnswer;
 use super::tcp::{ServerLabel, open_tcp};

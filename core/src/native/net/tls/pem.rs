@@ -31,10 +31,15 @@ impl Pem {
         Ok((lines.join("\n").into_bytes(), place))
     }
 
+    /// Reads the certificates, also those with OpenSSL's labels `TRUSTED CERTIFICATE` and
+    /// `X509 CERTIFICATE`. The first kind has trust settings behind its DER.
     pub(super) fn certificates(&self, option: &str) -> Result<Vec<CertificateDer<'static>>> {
         let (text, place) = self.lines(option)?;
+        let relabeled = String::from_utf8_lossy(&text)
+            .replace(" TRUSTED CERTIFICATE-----", " CERTIFICATE-----")
+            .replace(" X509 CERTIFICATE-----", " CERTIFICATE-----");
         let found: std::result::Result<Vec<_>, pem::Error> =
-            CertificateDer::pem_slice_iter(&text).collect();
+            CertificateDer::pem_slice_iter(relabeled.as_bytes()).collect();
         match found {
             Ok(found) if !found.is_empty() => Ok(found),
             _ => Err(pem_error(&text, &format!("{option}: {place}"), "certificate")),

@@ -3,18 +3,19 @@
 use std::fmt;
 use std::sync::Arc;
 
+use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
+use rustls::{ClientConfig, SupportedProtocolVersion};
 
-use super::given::GivenRoots;
 use super::identity::{Identity, ReadKey};
 use super::rotating::Rotating;
+use super::trust::{Given, NameCheck, Trusted};
 use super::verifier::{Unchecked, Verifier};
 use crate::base::error::{Error, Result};
+use crate::base::tls::policy::{TlsPolicy, Trust};
 use crate::base::tls::{Pem, TlsOptions, TlsVersion};
 use crate::native::net::runtime_cas::runtime_cas;
 
@@ -31,46 +32,29 @@ pub(crate) struct Settings {
 
 impl Settings {
     pub(crate) fn new(options: &TlsOptions, host: &str) -> Result<Self> {
-        options.check()?;
-        let provider = Arc::new(ring::default_provider());
-        let algorithms = provider.signature_verification_algorithms;
-        let checks_name = options.checks_name();
-        let verifier: Arc<dyn ServerCertVerifier> =
-            if options.danger_accept_invalid_certs == Some(true) {
-                Arc::new(Verifier(Unchecked, algorithms))
-            } else if let Some(ca) = &options.ca {
-                let build = move |certificates: Vec<_>| {
-                    Ok(GivenRoots { roots: given_roots(&certificates)?, certificates, checks_name })
-                };
-                Arc::new(Verifier(Rotating::new(ca, build)?, algorithms))
-            } else if !runtime_cas().is_empty() || !checks_name {
-                // Node verifies by OpenSSL, so its list may also have a server's own certificate.
-                // And rustls's verifier always checks the name.
-                let certificates = default_certificates()?;
-                let roots = given_roots(&certificates)?;
-                Arc::new(Verifier(GivenRoots { roots, certificates, checks_name }, algorithms))
-            } else {
-                let mut roots = RootCertStore::empty();
-                roots.add_parsable_certificates(default_certificates()?);
-                let builder =
-                    WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone());
-                builder.build().map_err(|error| unusable(&error))?
-            };
-        Self::build(options, host, versions(options), verifier, Pem::key)
+        Self::build(&TlsPolicy::of(options.clone()), host, NameCheck::Usual, Pem::key)
     }
 
-    /// Builds the settings around a verifier. `read_key` parses `options.key`.
-    pub(super) fn build(
-        options: &TlsOptions,
+    /// The settings for PostgreSQL, which reads names and keys as libpq does.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn with_policy(policy: &TlsPolicy, host: &str) -> Result<Self> {
+        Self::build(policy, host, NameCheck::Libpq, Pem::key_in_pem_or_der)
+    }
+
+    /// `name_check` applies if the policy checks the name. `read_key` parses the client's key.
+    fn build(
+        policy: &TlsPolicy,
         host: &str,
-        versions: &[&'static SupportedProtocolVersion],
-        verifier: Arc<dyn ServerCertVerifier>,
+        name_check: NameCheck,
         read_key: ReadKey,
     ) -> Result<Self> {
+        let options = &policy.options;
+        options.check()?;
+        let verifier = verifier(policy, name_check)?;
         let name = server_name(options.server_name.as_deref().unwrap_or(host))?;
         let provider = Arc::new(ring::default_provider());
         let config = ClientConfig::builder_with_provider(provider.clone())
-            .with_protocol_versions(versions)
+            .with_protocol_versions(versions(policy))
             .map_err(|error| unusable(&error))?
             .dangerous()
             .with_custom_certificate_verifier(verifier);
@@ -81,6 +65,8 @@ impl Settings {
             }
             _ => config.with_no_client_auth(),
         };
+        config.enable_sni = policy.sends_name;
+        config.alpn_protocols.extend(policy.alpn.map(Vec::from));
         // Connections are long-lived, so resumption would gain little. A ticket store would also
         // need a mutex, which a fork could leave locked.
         config.resumption = Resumption::disabled();
@@ -99,11 +85,45 @@ impl Settings {
     }
 }
 
-pub(super) fn versions(options: &TlsOptions) -> &'static [&'static SupportedProtocolVersion] {
+fn verifier(policy: &TlsPolicy, name_check: NameCheck) -> Result<Arc<dyn ServerCertVerifier>> {
+    let algorithms = ring::default_provider().signature_verification_algorithms;
+    if policy.trust == Trust::Everybody {
+        return Ok(Arc::new(Verifier(Unchecked, algorithms)));
+    }
+    let options = &policy.options;
+    let defaults = match options.ca {
+        None => default_certificates()?,
+        // `tls_ca` is enough on a system without CAs.
+        Some(_) if options.keeps_system_cas => default_certificates().unwrap_or_default(),
+        Some(_) => Vec::new(),
+    };
+    let without_ca = Trusted {
+        given: Given::read_all(&defaults),
+        needs_root: matches!(policy.trust, Trust::Roots),
+        lists: policy.lists.clone(),
+        name_check: if policy.checks_name { name_check } else { NameCheck::Off },
+    };
+    let Some(ca) = &options.ca else { return Ok(Arc::new(Verifier(without_ca, algorithms))) };
+    let with_ca = move |certificates: Vec<_>| {
+        let own = Given::read_all(&certificates);
+        if own.is_empty() {
+            let what = "tls_ca has no certificate that can be read";
+            return Err(Error::invalid(what, "give the CA's certificate"));
+        }
+        let mut trusted = without_ca.clone();
+        trusted.given.splice(..0, own);
+        Ok(trusted)
+    };
+    Ok(Arc::new(Verifier(Rotating::new(ca, with_ca)?, algorithms)))
+}
+
+fn versions(policy: &TlsPolicy) -> &'static [&'static SupportedProtocolVersion] {
+    static ONLY_1_2: [&SupportedProtocolVersion; 1] = [&rustls::version::TLS12];
     static ONLY_1_3: [&SupportedProtocolVersion; 1] = [&rustls::version::TLS13];
-    match options.min_version.unwrap_or_default() {
-        TlsVersion::V1_2 => rustls::ALL_VERSIONS,
-        TlsVersion::V1_3 => &ONLY_1_3,
+    match (policy.options.min_version, policy.max_version) {
+        (_, Some(TlsVersion::V1_2)) => &ONLY_1_2,
+        (Some(TlsVersion::V1_3), _) => &ONLY_1_3,
+        _ => rustls::ALL_VERSIONS,
     }
 }
 
@@ -123,18 +143,8 @@ fn unusable(error: &dyn fmt::Display) -> Error {
     )
 }
 
-pub(super) fn given_roots(certificates: &[CertificateDer<'static>]) -> Result<RootCertStore> {
-    let mut roots = RootCertStore::empty();
-    // Bundles may have old certificates that can't be parsed any more.
-    let (found, _) = roots.add_parsable_certificates(certificates.iter().cloned());
-    if found > 0 {
-        return Ok(roots);
-    }
-    Err(Error::invalid("tls_ca has no certificate that can be read", "give the CA's certificate"))
-}
-
 /// Returns the CAs that are trusted without `tls_ca`: the system's and the runtime's.
-pub(super) fn default_certificates() -> Result<Vec<CertificateDer<'static>>> {
+fn default_certificates() -> Result<Vec<CertificateDer<'static>>> {
     let system = rustls_native_certs::load_native_certs();
     let mut certificates = system.certs;
     for text in runtime_cas().iter() {

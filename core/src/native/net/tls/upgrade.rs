@@ -5,13 +5,11 @@ use std::sync::{Arc, OnceLock};
 
 use rustls::client::ResolvesClientCert;
 use rustls::sign::CertifiedKey;
-use rustls::{AlertDescription, CertificateError, ClientConfig, SignatureScheme};
+use rustls::{AlertDescription, ClientConfig, SignatureScheme};
 use tokio_rustls::TlsConnector;
 
-use super::verifier::Rejection;
 use super::{Settings, handshake};
 use crate::base::error::{Error, ErrorKind};
-use crate::base::tls::handshake::{Cause, failed};
 use crate::native::net::Stream;
 use crate::native::net::tcp::ServerLabel;
 use crate::protocol::{Failure, Handshake};
@@ -83,14 +81,6 @@ fn classify_failure(
                 "let the server offer X25519, P-256 or P-384 (ssl_groups, ssl_ecdh_curve) and \
                  AES-GCM: fencelock lacks P-521, also for keys",
             )
-        }
-        Some(rustls::Error::InvalidCertificate(CertificateError::Other(other))) => {
-            match other.0.downcast_ref() {
-                Some(Rejection { why, advice }) => {
-                    failed(server, Cause::BadCertificate(why), false).advise(advice)
-                }
-                None => handshake::failed(server, settings, error),
-            }
         }
         _ => handshake::failed(server, settings, error),
     })

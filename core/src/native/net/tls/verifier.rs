@@ -1,17 +1,16 @@
 //! Connects our checks of a server's certificate to rustls, and verifies the handshake's signature
-//! also for certificates of version 1.
+//! also for certificates that webpki can't read, such as those of version 1.
 
 use std::fmt::Debug;
+use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{
-    WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
-    verify_tls13_signature_with_raw_key,
-};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{CertificateError, DigitallySignedStruct, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, OtherError, SignatureScheme};
 
-use super::x509::{Algorithms, Certificate};
+use super::trust::with_key_of;
+use super::x509::Algorithms;
 
 pub(super) type Result<T> = std::result::Result<T, rustls::Error>;
 
@@ -62,15 +61,7 @@ impl<P: Policy> ServerCertVerifier for Verifier<P> {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid> {
-        let Some(certificate) = Certificate::read(cert).filter(Certificate::is_version_1) else {
-            return verify_tls12_signature(message, cert, dss, &self.1);
-        };
-        let known = self.1.mapping.iter().find(|(scheme, _)| *scheme == dss.scheme);
-        let known = known.map_or(&[][..], |(_, algorithms)| algorithms);
-        match certificate.verifies(known, message, dss.signature()) {
-            Some(true) => Ok(HandshakeSignatureValid::assertion()),
-            _ => Err(CertificateError::BadSignature.into()),
-        }
+        verify_tls12_signature(message, &with_key_of(cert), dss, &self.1)
     }
 
     fn verify_tls13_signature(
@@ -79,15 +70,7 @@ impl<P: Policy> ServerCertVerifier for Verifier<P> {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid> {
-        let Some(certificate) = Certificate::read(cert).filter(Certificate::is_version_1) else {
-            return verify_tls13_signature(message, cert, dss, &self.1);
-        };
-        verify_tls13_signature_with_raw_key(
-            message,
-            &certificate.public_key()?.into(),
-            dss,
-            &self.1,
-        )
+        verify_tls13_signature(message, &with_key_of(cert), dss, &self.1)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -100,6 +83,10 @@ impl<P: Policy> ServerCertVerifier for Verifier<P> {
 pub(super) struct Rejection {
     pub(super) why: String,
     pub(super) advice: &'static str,
+}
+
+pub(super) fn rejected(why: impl Into<String>, advice: &'static str) -> rustls::Error {
+    CertificateError::Other(OtherError(Arc::new(Rejection { why: why.into(), advice }))).into()
 }
 
 impl std::fmt::Display for Rejection {

@@ -1,13 +1,17 @@
-//! Reads certificates with the crate `x509-cert`, for the checks that webpki does not offer: it
-//! can't read version 1, which `openssl x509 -req` makes up to OpenSSL 3.1, nor a common name.
+//! Reads certificates with the crate `x509-cert`. webpki shows few of a certificate's fields, and
+//! can't read version 1, which `openssl x509 -req` makes up to OpenSSL 3.1.
 
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime};
 use rustls::{CertificateError, Error};
 use x509_cert::Version;
 use x509_cert::certificate::{Raw, TbsCertificateInner};
 use x509_cert::der::asn1::{AnyRef, BitStringRef};
-use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
-use x509_cert::der::{self, Decode, Encode, Reader};
+use x509_cert::der::oid::{AssociatedOid, ObjectIdentifier};
+use x509_cert::der::{self, Any, Decode, Encode, Reader, SliceReader, Tag, Tagged};
+use x509_cert::ext::Extension;
+use x509_cert::ext::pkix::SubjectAltName;
+use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::name::{Name, RelativeDistinguishedName};
 use x509_cert::spki::AlgorithmIdentifierOwned;
 
 pub(super) type Algorithms<'a> = &'a [&'a dyn SignatureVerificationAlgorithm];
@@ -17,7 +21,7 @@ pub(super) type Algorithms<'a> = &'a [&'a dyn SignatureVerificationAlgorithm];
 pub(super) struct Signed {
     pub(super) body: Vec<u8>,
     pub(super) algorithm: AlgorithmIdentifierOwned,
-    signature: Vec<u8>,
+    pub(super) signature: Vec<u8>,
 }
 
 impl Signed {
@@ -34,7 +38,6 @@ impl Signed {
 /// A certificate of any version.
 #[derive(Debug)]
 pub(super) struct Certificate {
-    #[cfg_attr(not(feature = "postgres"), expect(dead_code, reason = "only chains need it"))]
     pub(super) der: CertificateDer<'static>,
     pub(super) signed: Signed,
     pub(super) fields: TbsCertificateInner<Raw>,
@@ -55,47 +58,99 @@ impl Certificate {
 
     /// The public key with its algorithm, in DER.
     pub(super) fn public_key(&self) -> Result<Vec<u8>, Error> {
-        let key = self.fields.subject_public_key_info().to_der();
-        key.map_err(|_| CertificateError::BadEncoding.into())
+        self.fields.subject_public_key_info().to_der().map_err(malformed)
     }
 
-    /// The subject's common names, as bytes.
-    pub(super) fn common_names(&self) -> impl Iterator<Item = &[u8]> {
-        let names = self.fields.subject().iter().filter(|part| part.oid == COMMON_NAME);
-        names.map(|name| name.value.value())
+    /// The subject, for messages.
+    pub(super) fn name(&self) -> String {
+        self.fields.subject().to_string()
     }
 
-    pub(super) fn check_time(&self, now: UnixTime) -> Result<(), Error> {
+    /// The parts of the subject that are of one kind, such as its common names.
+    pub(super) fn subject_texts(&self, kind: ObjectIdentifier) -> impl Iterator<Item = String> {
+        let parts = self.fields.subject().iter().filter(move |part| part.oid == kind);
+        parts.map(|part| text_of(&part.value))
+    }
+
+    pub(super) fn is_self_issued(&self) -> bool {
+        is_same_name(self.fields.subject(), self.fields.issuer())
+    }
+
+    pub(super) fn is_current(&self, now: UnixTime) -> bool {
         let validity = self.fields.validity();
-        if now.as_secs() < validity.not_before.to_unix_duration().as_secs() {
-            return Err(CertificateError::NotValidYet.into());
-        }
-        if now.as_secs() > validity.not_after.to_unix_duration().as_secs() {
-            return Err(CertificateError::Expired.into());
-        }
-        Ok(())
+        let from = validity.not_before.to_unix_duration().as_secs();
+        (from..=validity.not_after.to_unix_duration().as_secs()).contains(&now.as_secs())
     }
 
-    /// Whether this certificate's key has signed a certificate or a list. `None` if none of the
-    /// algorithms fits the key and the signature.
-    pub(super) fn has_signed(&self, signed: &Signed, algorithms: Algorithms<'_>) -> Option<bool> {
-        let used = algorithm_der(&signed.algorithm)?;
-        let fitting = algorithms.iter().filter(|known| known.signature_alg_id().as_ref() == used);
-        self.verifies(&fitting.copied().collect::<Vec<_>>(), &signed.body, &signed.signature)
+    pub(super) fn extensions(&self) -> impl Iterator<Item = &Extension> {
+        self.fields.extensions().into_iter().flatten()
     }
 
-    /// Whether this certificate's key has made a signature by one of the algorithms. `None` if none
-    /// of them fits the key.
-    pub(super) fn verifies(
-        &self,
-        algorithms: Algorithms<'_>,
-        message: &[u8],
-        signature: &[u8],
-    ) -> Option<bool> {
+    /// Reads an extension. A malformed or repeated extension is an error.
+    pub(super) fn extension<'a, T: Decode<'a> + AssociatedOid>(
+        &'a self,
+    ) -> Result<Option<T>, Error> {
+        Ok(self.fields.get_extension().map_err(malformed)?.map(|(_, value)| value))
+    }
+
+    pub(super) fn alternative_names(&self) -> Result<Vec<GeneralName>, Error> {
+        Ok(self.extension::<SubjectAltName>()?.map(|names| names.0).unwrap_or_default())
+    }
+
+    /// Whether this certificate's key has signed a revocation list, by one of the algorithms.
+    pub(super) fn has_signed(&self, signed: &Signed, algorithms: Algorithms<'_>) -> bool {
         let key = self.fields.subject_public_key_info();
-        let (kind, bits) = (algorithm_der(&key.algorithm)?, key.subject_public_key.as_bytes()?);
-        let fitting = algorithms.iter().filter(|known| known.public_key_alg_id().as_ref() == kind);
-        fitting.map(|known| known.verify_signature(bits, message, signature).is_ok()).max()
+        let key_kind = algorithm_der(&key.algorithm);
+        let signature_kind = algorithm_der(&signed.algorithm);
+        let bits = key.subject_public_key.as_bytes().unwrap_or_default();
+        algorithms.iter().any(|known| {
+            key_kind.as_deref() == Some(known.public_key_alg_id().as_ref())
+                && signature_kind.as_deref() == Some(known.signature_alg_id().as_ref())
+                && known.verify_signature(bits, &signed.body, &signed.signature).is_ok()
+        })
+    }
+}
+
+/// Splits a certificate from the trust settings that follow it in a `TRUSTED CERTIFICATE`.
+pub(super) fn split_settings(bytes: &[u8]) -> (CertificateDer<'_>, &[u8]) {
+    let own = SliceReader::new(bytes).and_then(|mut reader| reader.tlv_bytes()).unwrap_or(bytes);
+    (own.into(), &bytes[own.len()..])
+}
+
+pub(super) fn malformed<E>(_: E) -> Error {
+    CertificateError::BadEncoding.into()
+}
+
+pub(super) fn is_same_name(one: &Name, other: &Name) -> bool {
+    one.len() == other.len()
+        && one.iter_rdn().map(canonical_level).eq(other.iter_rdn().map(canonical_level))
+}
+
+/// The levels of a name in the form that OpenSSL compares, which ignores the type of a string, its
+/// case, and surplus spaces.
+pub(super) fn canonical(name: &Name) -> Vec<Vec<(ObjectIdentifier, String)>> {
+    name.iter_rdn().map(canonical_level).collect()
+}
+
+fn canonical_level(level: &RelativeDistinguishedName) -> Vec<(ObjectIdentifier, String)> {
+    let fold = |text: String| {
+        text.to_ascii_lowercase().split_ascii_whitespace().collect::<Vec<_>>().join(" ")
+    };
+    let mut parts: Vec<_> =
+        level.iter().map(|part| (part.oid, fold(text_of(&part.value)))).collect();
+    parts.sort_unstable();
+    parts
+}
+
+fn text_of(value: &Any) -> String {
+    let bytes = value.value();
+    match value.tag() {
+        Tag::BmpString => {
+            let units = bytes.chunks_exact(2).map(|pair| u16::from_be_bytes([pair[0], pair[1]]));
+            String::from_utf16_lossy(&units.collect::<Vec<_>>())
+        }
+        Tag::Utf8String => String::from_utf8_lossy(bytes).into_owned(),
+        _ => bytes.iter().copied().map(char::from).collect(),
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::base::credentials::{CredentialCache, Credentials};
 use crate::base::error::{Error, Result};
 use crate::base::options::ClientOptions;
+use crate::base::password_origin::PasswordOrigin;
 use crate::base::tls::handshake;
 use crate::base::url::{self, Host, RedisUrl, Secret, parse_password_file};
 use crate::protocol::Address;
@@ -109,6 +110,28 @@ impl Config {
         let Credentials { user, password } = cache.get()?;
         let user = user.as_deref().or(self.url.login.username.as_ref().map(Secret::reveal));
         Ok((user.is_some() || !password.is_empty()).then(|| auth(user, &password)))
+    }
+
+    /// Where the password of [`login`](Self::login) comes from.
+    pub(super) fn password_origin(&self) -> PasswordOrigin {
+        if self.credentials.is_some() {
+            return PasswordOrigin::Function;
+        }
+        self.origin_of(&self.url.login, PasswordOrigin::Url)
+    }
+
+    /// Where the password of [`sentinel_login`](Self::sentinel_login) comes from.
+    pub(super) fn sentinel_password_origin(&self) -> Option<PasswordOrigin> {
+        Some(self.origin_of(&self.url.sentinel.as_ref()?.login, PasswordOrigin::SentinelParameter))
+    }
+
+    fn origin_of(&self, login: &url::Login, in_url: PasswordOrigin) -> PasswordOrigin {
+        match &login.password_file {
+            Some(path) => PasswordOrigin::File(path.clone()),
+            // Only a binding that reads a Redis client makes the password optional.
+            None if self.url.is_password_optional => PasswordOrigin::RedisClient,
+            None => in_url,
+        }
     }
 
     /// Whether a login that is refused may be accepted soon: an administrator can't change the

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::config::Config;
 use crate::base::ids::ConnectionId;
 use crate::base::log::log;
+use crate::base::password_origin::PasswordOrigin;
 
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
@@ -115,6 +116,8 @@ struct RunningQuery {
     /// Whether the query is repeated, because its login did not wait for the credentials function.
     is_second_try: bool,
     awaiting: Awaiting,
+    /// The origin of the password that this query has sent, if any.
+    password_origin: Option<PasswordOrigin>,
     decoder: Decoder,
     unsent: Vec<u8>,
     /// The primary from `SENTINEL MASTERS`, kept until the Sentinel has confirmed its address.
@@ -196,6 +199,7 @@ impl Discovery {
             is_open: false,
             is_second_try: false,
             awaiting: Awaiting::Ping,
+            password_origin: None,
             decoder: Decoder::default(),
             unsent: Vec::new(),
             primary: None,
@@ -229,7 +233,11 @@ impl Discovery {
             {
                 let next = match received {
                     Ok(Received::Reply(reply)) => {
-                        running.handle_reply(reply, &self.config, self.group.as_deref())
+                        let next = running.handle_reply(reply, &self.config, self.group.as_deref());
+                        next.map_err(|error| match &running.password_origin {
+                            Some(origin) => origin.add_to(error, "password"),
+                            None => error,
+                        })
                     }
                     Ok(Received::Push(_)) => continue,
                     Err(_) => Err(broken("an answer could not be parsed")),
@@ -369,12 +377,16 @@ impl RunningQuery {
         if self.query.is_for_sentinel()
             && let Some(auth) = config.sentinel_login()?
         {
+            self.password_origin = config.sentinel_password_origin();
             return Ok(NextStep::Send(Awaiting::OwnLogin, auth));
         }
         // Most Sentinels have no password, and refuse this login, which is ignored. A Sentinel that
         // needs another password refuses the next command.
         match config.login()? {
-            Some(auth) => Ok(NextStep::Send(Awaiting::Login, auth)),
+            Some(auth) => {
+                self.password_origin = Some(config.password_origin());
+                Ok(NextStep::Send(Awaiting::Login, auth))
+            }
             None => Ok(self.first_command()),
         }
     }

@@ -516,6 +516,7 @@ impl Servers {
         logged_in: T,
     ) -> Result<ConnectionState<T>> {
         let mut state = ConnectionState::new(&self.login(server)?, socket.round_trip, times);
+        state.set_password_origin(self.config.password_origin());
         if self.config.login_may_change() {
             state.expect_new_password();
         }

@@ -176,3 +176,26 @@ fn an_expired_token_is_replaced_through_password_file() {
     let error = fixed.lock("a").acquire().unwrap_err().to_string();
     assert!(error.contains("password_file"), "{error}");
 }
+
+#[test]
+fn a_refused_password_says_where_it_came_from() {
+    let mut test = Fixture::plain();
+    test.write("token", "wrong");
+    test.write("logins", "*:*:*:app:canary \n");
+    test.write(".pgpass", "*:*:*:app:wrong\n");
+    test.write("services", "[shop]\npassword=wrong\n[bare]\nuser=app\n");
+    for (query, variables, origin) in [
+        ("password=wrong", "PGPASSWORD=canary", "came from the URL"),
+        ("password_file=token", "PGPASSWORD=canary", "came from the file token"),
+        ("", "PGPASSFILE=logins", "came from the file logins"),
+        ("", "", "/.pgpass)"),
+        ("service=shop", "PGSERVICEFILE=services PGPASSWORD=canary", "came from the file services"),
+        ("service=bare", "PGSERVICEFILE=services PGPASSWORD=wrong", "variable PGPASSWORD"),
+    ] {
+        test.expect_fencelock(&test.url(query).replace(":canary", ""), variables, Refuses(origin));
+    }
+    let wrong = || Ok::<_, String>(fencelock::Credentials::new("", "wrong"));
+    let options = fencelock::ClientOptions::new().credentials(wrong);
+    let error = Client::connect_with(&test.url(""), options).unwrap_err().to_string();
+    assert!(error.contains("came from the credentials function"), "{error}");
+}

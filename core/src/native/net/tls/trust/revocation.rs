@@ -17,12 +17,10 @@ use x509_cert::ext::pkix::{
 };
 use x509_cert::time::Time;
 
-use super::chain::{extension, is_self_issued};
-use super::rejected;
 use crate::base::tls::policy::ListFiles;
 use crate::native::net::small_file;
-use crate::native::net::tls::verifier::{Presented, Result};
-use crate::native::net::tls::x509::{Certificate, Signed};
+use crate::native::net::tls::verifier::{Presented, Result, rejected};
+use crate::native::net::tls::x509::{Certificate, Signed, is_same_name};
 
 const ADVICE: &str = "keep a current list of each CA in the chain, in PEM, in sslcrl, sslcrldir or \
     ~/.postgresql/root.crl";
@@ -32,25 +30,29 @@ impl ListFiles {
     pub(super) fn check(&self, chain: &[&Certificate], presented: &Presented<'_>) -> Result<()> {
         let Some(lists) = self.read()? else { return Ok(()) };
         for (depth, certificate) in chain.iter().enumerate() {
-            let own = is_self_issued(certificate).then_some(certificate);
+            // A trusted intermediate CA needs no list, but the server's own certificate always does.
+            let own = (depth == 0 || certificate.is_self_issued()).then_some(certificate);
             let Some(issuer) = chain.get(depth + 1).or(own) else { continue };
-            let may_sign = extension::<KeyUsage>(issuer)?.is_none_or(|usage| usage.crl_sign());
+            let may_sign = issuer.extension::<KeyUsage>()?.is_none_or(|usage| usage.crl_sign());
             let is_valid = |list: &&List| {
                 may_sign
-                    && list.fields.issuer == *certificate.fields.issuer()
+                    && is_same_name(&list.fields.issuer, certificate.fields.issuer())
                     && list.is_current(presented.now.as_secs())
                     && list.covers(certificate)
-                    && issuer.has_signed(&list.signed, presented.algorithms) == Some(true)
+                    && issuer.has_signed(&list.signed, presented.algorithms)
             };
             let valid: Vec<_> = lists.iter().filter(is_valid).collect();
             if valid.is_empty() {
-                let why = format!("no current revocation list of {:?} covers it", name(issuer));
+                let why = format!(
+                    "no current revocation list of {:?} covers it",
+                    certificate.fields.issuer().to_string()
+                );
                 return Err(rejected(why, ADVICE));
             }
             let mut entries =
                 valid.iter().flat_map(|list| &list.fields.revoked_certificates).flatten();
             if entries.any(|entry| entry.serial_number == *certificate.fields.serial_number()) {
-                let why = format!("the certificate of {:?} is revoked", name(certificate));
+                let why = format!("the certificate of {:?} is revoked", certificate.name());
                 return Err(rejected(why, "give the server a new certificate"));
             }
         }
@@ -90,10 +92,6 @@ fn is_hashed(path: &Path) -> bool {
 
 fn unreadable(path: &Path, why: &dyn std::fmt::Display) -> rustls::Error {
     rejected(format!("the revocation list {} is unusable: {why}", path.display()), ADVICE)
-}
-
-fn name(certificate: &Certificate) -> String {
-    certificate.fields.subject().to_string()
 }
 
 struct List {
@@ -139,7 +137,7 @@ impl List {
 
 /// Whether the scope of a partitioned revocation list includes this certificate.
 fn is_in_scope(certificate: &Certificate, scope: &IssuingDistributionPoint) -> Result<bool> {
-    let is_ca = extension::<BasicConstraints>(certificate)?.is_some_and(|basic| basic.ca);
+    let is_ca = certificate.extension::<BasicConstraints>()?.is_some_and(|basic| basic.ca);
     let is_for_others =
         if is_ca { scope.only_contains_user_certs } else { scope.only_contains_ca_certs };
     let is_partial = scope.only_some_reasons.is_some() || scope.indirect_crl;
@@ -147,7 +145,7 @@ fn is_in_scope(certificate: &Certificate, scope: &IssuingDistributionPoint) -> R
         return Ok(false);
     }
     let Some(wanted) = &scope.distribution_point else { return Ok(true) };
-    let points = extension::<CrlDistributionPoints>(certificate)?.map(|points| points.0);
+    let points = certificate.extension::<CrlDistributionPoints>()?.map(|points| points.0);
     Ok(points.iter().flatten().any(|point| match (&point.distribution_point, wanted) {
         (Some(FullName(own)), FullName(wanted)) => own.iter().any(|name| wanted.contains(name)),
         (own, _) => own.as_ref() == Some(wanted),

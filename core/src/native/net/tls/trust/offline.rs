@@ -6,20 +6,7 @@ use std::time::Duration;
 use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
-use super::{Authorities, Certificate, ListFiles, OpenSslRules, Policy, Presented, given_roots};
-use crate::native::net::tls::given::GivenRoots;
-
-/// The rules by which a server is verified.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rules {
-    /// Those for `tls_ca` on every backend but PostgreSQL. They use no revocation lists.
-    Given,
-    /// OpenSSL's, for `sslmode=verify-full`.
-    OpenSsl {
-        /// Whether the chain must end in a self-signed CA.
-        needs_root: bool,
-    },
-}
+use super::{Given, ListFiles, NameCheck, Policy, Presented, Trusted};
 
 /// What a client verifies a server against.
 #[derive(Debug)]
@@ -30,6 +17,8 @@ pub struct Verification<'a> {
     pub revocation_file: Option<&'a Path>,
     /// The server's name or address.
     pub host: &'a str,
+    /// Whether the chain must end in a self-signed CA.
+    pub needs_root: bool,
     /// The time since 1970.
     pub now: Duration,
 }
@@ -40,7 +29,7 @@ impl Verification<'_> {
     /// # Errors
     ///
     /// Why the server is not trusted.
-    pub fn verify(&self, rules: Rules, sent: &[Vec<u8>]) -> Result<(), Box<dyn std::error::Error>> {
+    pub fn verify(&self, sent: &[Vec<u8>]) -> Result<(), Box<dyn std::error::Error>> {
         let [sent, certificates]: [Vec<_>; 2] =
             [sent, self.trusted].map(|all| all.iter().cloned().map(CertificateDer::from).collect());
         let (leaf, intermediates) = sent.split_first().ok_or("no certificate was sent")?;
@@ -51,14 +40,11 @@ impl Verification<'_> {
             now: UnixTime::since_unix_epoch(self.now),
             algorithms: ring::default_provider().signature_verification_algorithms.all,
         };
-        let roots = given_roots(&certificates)?;
-        let Rules::OpenSsl { needs_root } = rules else {
-            return Ok(GivenRoots { roots, certificates, checks_name: true }.check(&presented)?);
-        };
-        let certificates = certificates.iter().filter_map(Certificate::read).collect();
         let lists =
             ListFiles { file: self.revocation_file.map(Path::to_owned), ..ListFiles::default() };
-        let authorities = Authorities { certificates, needs_root };
-        Ok(OpenSslRules { authorities, lists, checks_name: true }.check(&presented)?)
+        let given = Given::read_all(&certificates);
+        let trusted =
+            Trusted { given, needs_root: self.needs_root, lists, name_check: NameCheck::Usual };
+        Ok(trusted.check(&presented)?)
     }
 }
