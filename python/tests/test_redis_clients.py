@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 import redis
 import redis.asyncio
+import trustme
 import valkey
 import valkey.asyncio
 
@@ -120,6 +121,30 @@ def test_tls_options_are_read(library: str, tls_server: TlsServer, tmp_path: Pat
             locks({}, ssl_cert_reqs=off, **own)
     with pytest.raises(fencelock.UnavailableError, match="tls_ca"):
         locks({}, **own)
+
+
+@every_library
+def test_a_clients_cas_add_to_those_of_the_system(
+    library: str, tls_server: TlsServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def locks(given: dict[str, Any], **settings: Any) -> None:
+        own = {"ssl_certfile": str(tls_server.cert), "ssl_keyfile": str(tls_server.key)}
+        theirs = CLIENTS[library](host=HOST, port=tls_server.port, ssl=True, **own, **settings)
+        assert_locks_on(theirs, redis.Redis(HOST, tls_server.server.port), **given)
+
+    former = tmp_path / "former.pem"
+    trustme.CA().cert_pem.write_to_path(former)
+    monkeypatch.delenv("SSL_CERT_DIR", raising=False)
+    monkeypatch.setenv("SSL_CERT_FILE", str(tls_server.ca))
+    locks({}, ssl_ca_certs=str(former))
+    locks({}, ssl_ca_data=former.read_text())
+    with pytest.raises(fencelock.UnavailableError, match="no trusted CA"):
+        locks({"tls_ca": former}, ssl_ca_certs=str(former))
+    # This system has no CAs.
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "missing.pem"))
+    locks({}, ssl_ca_certs=str(tls_server.ca))
+    with pytest.raises(fencelock.UnavailableError, match="no trusted CA"):
+        locks({}, ssl_ca_certs=str(former))
 
 
 @every_library

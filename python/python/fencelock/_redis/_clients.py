@@ -350,9 +350,11 @@ def _tcp_server(kind: str, rest: str, settings: Settings, given: TlsParts) -> Se
         # A name that the program gives to fencelock is meant to be checked.
         if not _checks_hostname(settings) and given[3] is None:
             rest = _add_parameter(rest, "tls_check_hostname=false")
-        return Server(
-            f"rediss{kind}://{rest}", _merge_tls(settings, given), _read_provider(settings)
-        )
+        tls = _merge_tls(settings, given)
+        # The libraries add their CAs to the system's, whereas `tls_ca` replaces those.
+        if given[0] is None and tls[0] is not None:
+            rest = _add_parameter(rest, "_keep_system_cas")
+        return Server(f"rediss{kind}://{rest}", tls, _read_provider(settings))
     return Server(f"redis{kind}://{rest}", given, _read_provider(settings))
 
 

@@ -86,6 +86,17 @@ private fun jvmDefaultStore(property: String): Store? {
     return Store(System.getProperty("${property}Type"), password) { File(path).inputStream() }
 }
 
+/** Returns the CAs that Java's clients trust by default; null if they are in no file, as with `Windows-ROOT`. */
+private fun jvmTrustStore(): Store? {
+    val property = "javax.net.ssl.trustStore"
+    if (System.getProperty(property) != null || System.getProperty("${property}Type") != null) {
+        return jvmDefaultStore(property)
+    }
+    val folder = File(System.getProperty("java.home"), "lib/security")
+    val file = listOf("jssecacerts", "cacerts").map(folder::resolve).firstOrNull(File::canRead) ?: return null
+    return Store(null, System.getProperty("${property}Password")?.toCharArray(), file::inputStream)
+}
+
 /** How a client uses TLS. */
 internal class Tls(
     val checksCertificate: Boolean = true,
@@ -108,7 +119,7 @@ internal class Tls(
         }
         val needsTrust = !options.hasCa && !given.dangerAcceptInvalidCerts
         return Stores(
-            trust = if (needsTrust) (trust ?: jvmDefaultStore("javax.net.ssl.trustStore"))?.read() else null,
+            trust = if (needsTrust) (trust ?: jvmTrustStore())?.read() else null,
             keys = if (!options.hasCert) (keys ?: jvmDefaultStore("javax.net.ssl.keyStore"))?.read() else null,
         )
     }

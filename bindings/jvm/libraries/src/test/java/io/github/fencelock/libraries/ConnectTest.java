@@ -338,6 +338,22 @@ class ConnectTest {
   }
 
   @Test
+  void theCasInTheFolderOfTheJvmAreTrusted(@TempDir Path home) throws Exception {
+    Files.copy(files.trustStore(), Files.createDirectories(home.resolve("lib/security")).resolve("cacerts"));
+    ClientOptions options = LONG_TIMEOUTS.tlsCert(Files.readString(files.cert()), Files.readString(files.key()));
+    RedisURI uri = RedisURI.create("rediss://" + secure.address());
+    // Java loads its security settings from the real folder at their first use, which `Certificates` has made.
+    String realHome = System.setProperty("java.home", home.toString());
+    System.setProperty("javax.net.ssl.trustStorePassword", Certificates.PASSWORD);
+    try {
+      reaches(uri, options, secure, 0, "a");
+    } finally {
+      System.setProperty("java.home", realHome);
+      System.clearProperty("javax.net.ssl.trustStorePassword");
+    }
+  }
+
+  @Test
   void readsTlsSettingsFromRedisson() throws Exception {
     Config config = new Config();
     config.useSingleServer().setAddress("rediss://" + secure.address())
