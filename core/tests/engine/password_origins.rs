@@ -25,7 +25,7 @@ fn a_refused_password_says_where_it_came_from() {
         (format!("redis://:canary@{host}?_optional_password"), new(), "the Redis client's"),
         (format!("redis://{host}?password_file={file}"), new(), &in_file),
         (format!("redis://:right@{host}"), new().credentials(function), "the credentials function"),
-        (format!("redis+cluster://{host}?password_file={file}"), new(), &in_file),
+        (format!("redis+cluster://:canary@{host}"), new(), "the URL"),
         (format!("redis+sentinel://:canary@{sentinel_host}"), new(), "the URL"),
         (
             format!("redis+sentinel://:right@{sentinel_host}?sentinel_password=canary"),
