@@ -94,9 +94,9 @@ internal class SpringTransaction private constructor(
     fun prepareCommit() {
         val kept = keptIfAny ?: return
         kept.check()
-        if (kept.hasJobs && TransactionSynchronizationManager.getResourceMap().values.any(::hasFailedInPostgres)) {
-            kept.undoJobs()
-        }
+        // PostgreSQL answers the COMMIT of a failed transaction with a rollback, which the driver reports as a success.
+        val holders = TransactionSynchronizationManager.getResourceMap().values
+        if (kept.hasJobs && holders.any { postgresState(it) == "FAILED" }) kept.undoJobs()
     }
 
     fun markSavepoint(savepoint: Any) {
@@ -135,6 +135,9 @@ internal class SpringTransaction private constructor(
     private inner class FirstHook :
         TransactionSynchronization,
         PriorityOrdered {
+        /** A listener's call of a joining method looks like a transaction of its own, but commits nothing. */
+        private var hasCommittedNothing = false
+
         override fun getOrder() = Ordered.HIGHEST_PRECEDENCE
 
         override fun suspend() {
@@ -155,14 +158,15 @@ internal class SpringTransaction private constructor(
         }
 
         override fun afterCommit() {
-            if (!mayBeOfContainer) finish(isCommitted = true)
+            hasCommittedNothing = !isReported && activeHolders().any { postgresState(it) == "OPEN" }
+            if (!mayBeOfContainer && !hasCommittedNothing) finish(isCommitted = true)
         }
 
         override fun afterCompletion(outcome: Int) {
             isCurrent = false
             val isCommitted = outcome == TransactionSynchronization.STATUS_COMMITTED
             val hasMissedAfterCommit = isCommitted && !isOver && !isReported && !mayBeOfContainer
-            if (hasMissedAfterCommit) return closeAtReset()
+            if (hasMissedAfterCommit || hasCommittedNothing) return closeAtReset()
             // After a failed commit, the manager may report nothing more.
             val isLastReport = manager == null || outcome == TransactionSynchronization.STATUS_UNKNOWN
             if (isLastReport) close(isCommitted) else finish(isCommitted)
@@ -219,6 +223,7 @@ internal class SpringTransaction private constructor(
             if (over.isEmpty()) return open
             val holder = finishedConnection() ?: return open
             val known = stacks.get().find { it.holderOfHooks === holder }
+            if (known == null && postgresState(holder) == "IDLE") return open
             return open + (known ?: beginForHooks(holder))
         }
 
@@ -258,15 +263,12 @@ internal class SpringTransaction private constructor(
 
 private fun connectionOf(holder: Any) = runCatching { holder.callIfPresent("getConnection") }.getOrNull() as? Connection
 
-/**
- * Whether a statement has failed on the PostgreSQL connection of this holder. The server then answers the COMMIT with a
- * rollback, which the driver reports as a success. Other holders and drivers give false.
- */
-private fun hasFailedInPostgres(holder: Any): Boolean = runCatching {
-    val connection = connectionOf(holder) ?: return false
+/** The state of the transaction on this holder's PostgreSQL connection: IDLE, OPEN or FAILED; null for another. */
+private fun postgresState(holder: Any): String? = runCatching {
+    val connection = connectionOf(holder) ?: return null
     val driverType = Class.forName("org.postgresql.core.BaseConnection", false, connection.javaClass.classLoader)
-    connection.unwrap(driverType).callIfPresent("getTransactionState").toString() == "FAILED"
-}.getOrDefault(false)
+    connection.unwrap(driverType).callIfPresent("getTransactionState").toString()
+}.getOrNull()
 
 private val hasSpring = runCatching {
     val name = "org.springframework.transaction.support.TransactionSynchronizationManager"

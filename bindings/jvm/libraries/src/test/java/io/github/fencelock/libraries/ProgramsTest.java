@@ -14,8 +14,10 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayDeque;
+import java.util.ArrayList;
 import java.util.Deque;
 import java.util.EnumMap;
+import java.util.List;
 import java.util.Map;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterAll;
@@ -32,6 +34,8 @@ import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.DelegatingDataSource;
 import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
 
 /** Runs the table of conformance/transactions, with the data in PostgreSQL. */
@@ -127,5 +131,30 @@ class ProgramsTest {
       assertThatThrownBy(() -> stage.sql().execute("SELECT 1 / 0")).hasMessageContaining("division by zero");
     });
     assertThat(assertDoesNotThrow(job)).as("the job runs again").isTrue();
+  }
+
+  @ParameterizedTest
+  @EnumSource
+  void aListenersLockLastsAsLongAsItsUncommittedWrites(Setup setup) {
+    Program.Stage stage = STAGES.get(setup);
+    Client client = CLIENTS.get(setup);
+    String name = "listener-" + setup;
+    var transactions = new TransactionTemplate(stage.manager());
+    List<Boolean> held = new ArrayList<>();
+    transactions.executeWithoutResult(
+        outer -> TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+          @Override
+          public void afterCompletion(int outcome) {
+            assertDoesNotThrow(() -> client.lock(name).acquire().close());
+            held.add(!assertDoesNotThrow(() -> client.inspect(name)).getHolders().isEmpty());
+            transactions.executeWithoutResult(joined -> {
+              stage.sql().execute("UPDATE counter SET value = value");
+              assertDoesNotThrow(() -> client.lock(name).acquire().close());
+            });
+            held.add(!assertDoesNotThrow(() -> client.inspect(name)).getHolders().isEmpty());
+          }
+        }));
+    assertThat(held).as("[broken promise] held without a write, and after one").containsExactly(false, true);
+    assertDoesNotThrow(() -> client.lock(name).tryAcquire().orElseThrow().close());
   }
 }
