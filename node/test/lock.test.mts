@@ -2,7 +2,8 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer, get } from "node:http";
 import type { AddressInfo } from "node:net";
-import { PassThrough, Readable } from "node:stream";
+import { PassThrough, Readable, Writable } from "node:stream";
+import { pipeline } from "node:stream/promises";
 import { test } from "node:test";
 import {
     AcquireTimeoutError,
@@ -432,7 +433,8 @@ test("a stream that would run after the release is refused", async () => {
         yield await server.command("PING");
     }
     const web = () => Readable.toWeb(Readable.from(rows())) as ReadableStream;
-    const results = [() => Readable.from(rows()), () => new PassThrough(), web, () => new Response(web())];
+    const piped = () => Readable.from(rows()).pipe(new Writable({ write: (_, __, done) => done() }));
+    const results = [piped, () => Readable.from(rows()), () => new PassThrough(), web, () => new Response(web())];
     for (const result of results) {
         await assert.rejects(client.lock("stream").using<unknown>(result), {
             name: "InvalidArgumentError",
@@ -455,6 +457,8 @@ test("a finished body, and what another server sends, may be read after the rele
     assert.deepEqual(await (await lock.using(() => new PassThrough({ encoding: "utf8" }).end("all"))).toArray(), [
         "all",
     ]);
+    const written = new Writable({ write: (_, __, done) => done() });
+    await lock.using(() => pipeline(Readable.from(["all"]), written).then(() => written));
     await (await lock.using(() => fetch(url))).body?.cancel();
     const message = await lock.using(async () => (await once(get(url), "response"))[0]);
     (await lock.using(() => message.socket)).destroy();

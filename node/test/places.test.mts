@@ -1,6 +1,7 @@
 // Tests that a drop-in locks where its Redis client does, or refuses: if the client's settings don't show its place, or change.
 
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import { type TestContext, test } from "node:test";
 import { promisify } from "node:util";
@@ -221,6 +222,14 @@ test("an ordinary client pays one command, also for simultaneous locks", async (
         assert.equal(spy.mock.callCount(), 1);
         spy.mock.restore();
     }
+});
+
+test("a probe that the server evicts is no reason to refuse", async (t) => {
+    const redis = await open(t, { db: 9 });
+    // The probe vanishes before the client reads the reply to its write.
+    const flush = `require("node:net").connect(${server.port}, "127.0.0.1").end("SELECT 9\\r\\nFLUSHDB\\r\\n").resume()`;
+    redis.stream.prependOnceListener("data", () => execFileSync(process.execPath, ["-e", flush]));
+    await (await new Redlock([redis], ONCE).acquire(["evicted"], LONG_TTL)).release();
 });
 
 test("a client that can't send the check gets no lock, unless it recovers", async (t) => {

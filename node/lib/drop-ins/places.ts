@@ -14,7 +14,7 @@ import { DeniedError, InvalidArgumentError, UnavailableError } from "../base/err
 import { quoted } from "../base/text.js";
 import { isKnownRedisClient, type RedisClient, readRedisClient, type UntypedFields } from "../redis/clients.js";
 import { databaseAdvice } from "../redis/databases.js";
-import { askForDatabase, type Probe, probeBeside, writeProbe } from "../redis/probes.js";
+import { askForDatabase, isProbeGone, type Probe, probeBeside, writeProbe } from "../redis/probes.js";
 import { evadesWatch, type Session, sessionOf } from "../redis/sessions.js";
 import { type AnyClient, lockingClient, unwrapClient } from "./clients.js";
 import { handleOf, releaseAll } from "./common.js";
@@ -180,6 +180,10 @@ async function compareKeys(check: Check, wrapped: string | undefined): Promise<v
         ),
     );
     if (found.includes(false)) {
+        if (wrapped === undefined && (await isProbeGone(check.redis, probes[0] as Probe, check.database))) {
+            // The check has not passed, so the next acquire repeats it.
+            return await compareDatabases(check);
+        }
         const prefixAdvice = "if it adds a prefix, give the drop-in `await connect(url, { prefix })`";
         const what =
             wrapped === undefined

@@ -5,7 +5,7 @@ import { untilAborted } from "../base/abort.js";
 import { DeniedError, InvalidArgumentError, UnavailableError } from "../base/error.js";
 import { clearTimeout, setImmediate, setTimeout } from "../base/globals.js";
 import { type RedisClient, readRedisClient, refuseClient, type UntypedFields } from "./clients.js";
-import { askForDatabase, isServerError, probeBeside, writeProbe } from "./probes.js";
+import { askForDatabase, isProbeGone, isServerError, probeBeside, writeProbe } from "./probes.js";
 
 /** The least time in ms that a Redis client gets for its answer, however short the caller's timeout is. */
 const MIN_WAIT_MS = 2000;
@@ -107,11 +107,12 @@ function needsNoQuestion(redis: UntypedFields): boolean {
     return isIdle || redis.isOpen === false || redis.closing === true || Boolean(redis.condition?.subscriber);
 }
 
-/** Whether fencelock finds a key that the Redis client has written. It is also true for a mock, and if an ACL forbids the key. */
+/** Whether fencelock finds a key that the Redis client has written. It is also true for a mock, and for a forbidden or evicted key. */
 async function findsProbe(redis: RedisClient, client: Client): Promise<boolean> {
     const probe = probeBeside("connect");
     try {
-        return String(await writeProbe(redis, probe)) !== probe.token || (await client.deleteProbe(probe));
+        const isMock = String(await writeProbe(redis, probe)) !== probe.token;
+        return isMock || (await client.deleteProbe(probe)) || (await isProbeGone(redis, probe));
     } catch (error) {
         if (isServerError(error) || error instanceof DeniedError) {
             return true;

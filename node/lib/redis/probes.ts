@@ -22,8 +22,11 @@ export function probeBeside(lock: string): Probe {
 
 /** Returns the script that writes a probe, and replies with its token. The fork of redlock chooses its database in a script. @internal */
 export function probeScript(database: number | undefined): string {
-    const select = database === undefined ? "" : `redis.pcall("SELECT", ${database}) `;
-    return `${select}redis.call("SET", KEYS[1], ARGV[1], "PX", ${PROBE_TTL}) return ARGV[1]`;
+    return `${selection(database)}redis.call("SET", KEYS[1], ARGV[1], "PX", ${PROBE_TTL}) return ARGV[1]`;
+}
+
+function selection(database: number | undefined): string {
+    return database === undefined ? "" : `redis.pcall("SELECT", ${database}) `;
 }
 
 /** Calls a method that takes a callback, or returns a promise, or both. @internal */
@@ -37,10 +40,21 @@ export function callWithCallback(client: UntypedFields, method: string, ...args:
 }
 
 /** Writes a probe, and returns the client's reply: the token, unless the client is mocked or in a transaction. @internal */
-export async function writeProbe(given: RedisClient, { key, token }: Probe, database?: number): Promise<unknown> {
+export function writeProbe(given: RedisClient, probe: Probe, database?: number): Promise<unknown> {
+    return runScript(given, probeScript(database), probe);
+}
+
+/** Whether the client itself no longer finds its probe. A full server may evict it at once, and it then shows nothing. @internal */
+export function isProbeGone(given: RedisClient, probe: Probe, database?: number): Promise<boolean> {
+    return runScript(given, `${selection(database)}return redis.call("EXISTS", KEYS[1])`, probe).then(
+        (count) => String(count) === "0",
+        () => false,
+    );
+}
+
+async function runScript(given: RedisClient, script: string, { key, token }: Probe): Promise<unknown> {
     const client: UntypedFields = given;
     const kind = kindOf(given);
-    const script = probeScript(database);
     if (kind === "node-redis-3") {
         return await callWithCallback(client, "eval", [script, 1, key, token]);
     }

@@ -35,7 +35,8 @@ export function refuseUnfinishedWork(result: unknown, lock: string): Promise<voi
     if (tag === "Generator" || tag === "AsyncGenerator") {
         throw generatorError(lock);
     }
-    if (tag === "ReadableStream" || (tag === "Response" ? hasStreamedBody(result as Response) : isProducing(result))) {
+    const isStream = tag === "ReadableStream" || isProducing(result) || isPipedInto(result);
+    if (tag === "Response" ? hasStreamedBody(result as Response) : isStream) {
         throw new InvalidArgumentError(
             `lock ${quoted(lock)}: the function has returned a stream, which would run after the release; finish it in the ` +
                 "function, as by `await pipeline(stream, destination)`, or write `await using lease = await lock.acquire()` " +
@@ -57,6 +58,12 @@ function isProducing(value: unknown): boolean {
         stream.readable &&
         !(stream._readableState?.ended || stream.writableEnded || "remoteAddress" in stream || "httpVersion" in stream)
     );
+}
+
+/** Whether a value is the destination of a running `pipe`, which returns it. A pipe listens for `unpipe` there until it ends. */
+function isPipedInto(value: unknown): boolean {
+    const isWritable = typeof value === "object" && value !== null && "writableFinished" in value;
+    return isWritable && (value as Duplex).listenerCount?.("unpipe") > 0;
 }
 
 /**
