@@ -45,9 +45,16 @@ fn exit_releases_leases_that_are_never_dropped() {
 fn exit_says_how_many_locks_it_leaves() {
     if let Ok(url) = std::env::var(URL) {
         let client = Client::connect(&url).unwrap();
-        std::mem::forget(["a", "b"].map(|name| client.lock(name).ttl(LONG_TTL).acquire().unwrap()));
+        let [held, released] =
+            ["a", "b"].map(|name| client.lock(name).ttl(LONG_TTL).acquire().unwrap());
+        std::mem::forget(held);
         let mut admin = redis::Client::open(url).unwrap().get_connection().unwrap();
         redis::cmd("CLIENT").arg(&["PAUSE", "300000", "WRITE"]).exec(&mut admin).unwrap();
+        std::thread::spawn(move || released.release());
+        eventually("the release is in flight", || {
+            let clients: String = redis::cmd("INFO").arg("clients").query(&mut admin).unwrap();
+            !clients.contains("blocked_clients:0")
+        });
         exit(3);
     }
     let stage = Stage::new();

@@ -18,6 +18,10 @@ use crate::decisions::machine::{AcquireParams, ONCE};
 /// get past a holder that was slow, or a process that was paused.
 const MAX_ROUNDS: u8 = 5;
 
+/// The advice for a set whose first leases end before it has the others.
+pub(super) const SHORT_LEASE_ADVICE: &str =
+    "give a longer max_hold or TTL, or take fewer locks together";
+
 /// Counts a round in which a lease has ended for this `reason`, before the acquire could return it.
 ///
 /// # Errors
@@ -32,7 +36,7 @@ pub(crate) fn count_lost_round(rounds: &mut u8, reason: LossReason) -> Result<()
 pub(crate) fn lost_before_last_lock(reason: LossReason) -> Error {
     let error = Error::lost(reason);
     let what = format!("a set was not acquired before one of its leases ended: {}", error.what());
-    error.with_message(what).advise("give a longer max_hold or TTL, or take fewer locks together")
+    error.with_message(what).advise(SHORT_LEASE_ADVICE)
 }
 
 /// The state of one acquire of locks that belong to different clients.

@@ -4,8 +4,9 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::group::SHORT_LEASE_ADVICE;
 use crate::base::clock::Moment;
-use crate::base::error::{Error, ErrorDetail, ErrorKind};
+use crate::base::error::{Error, ErrorDetail, ErrorKind, LossReason};
 use crate::base::recovery_pause::PAUSE_END_GRACE;
 use crate::protocol::{Holder, Inspection, Obstacle, pause_error};
 
@@ -34,15 +35,26 @@ pub(crate) fn timed_out(waited: Duration) -> Error {
     )
 }
 
-/// The error of a set of `count` locks, whose time was up after it had `taken` some of them. A try
-/// gets no `AcquireTimeout`, as that would report the set as taken.
+/// The error of a set of `count` locks, whose time was up after it had `taken` some of them.
 pub(super) fn set_timed_out(taken: usize, count: usize, waited: Duration, is_try: bool) -> Error {
     let what = format!(
         "not acquired in {} s, which was only enough for {taken} of the set's {count} locks",
         seconds(waited)
     );
-    let kind = if is_try { ErrorKind::Unavailable } else { ErrorKind::AcquireTimeout };
-    Error::new(kind, what, "acquire the set with a longer timeout, or take fewer locks together")
+    let advice = "acquire the set with a longer timeout, or take fewer locks together";
+    Error::new(kind_of_set_timeout(is_try), what, advice)
+}
+
+/// As [`set_timed_out`], for a set that had to begin again, as a lease had ended for this `reason`.
+pub(super) fn set_ended_early(reason: LossReason, is_try: bool) -> Error {
+    let cause = Error::lost(reason);
+    let what = format!("not acquired in time, as the set had to begin again: {}", cause.what());
+    Error::new(kind_of_set_timeout(is_try), what, SHORT_LEASE_ADVICE)
+}
+
+/// A try gets no `AcquireTimeout`, as that would report the set as taken.
+fn kind_of_set_timeout(is_try: bool) -> ErrorKind {
+    if is_try { ErrorKind::Unavailable } else { ErrorKind::AcquireTimeout }
 }
 
 pub(super) fn obstacle_error(obstacle: Obstacle, waited: Duration, now: Moment) -> Error {

@@ -69,6 +69,11 @@ impl Caller {
             ErrorKind::Lost if error.loss() == Some(LossReason::Closed) => {
                 process.grace_end() <= cx.io.now
             }
+            // A set gives up if one of its leases has ended in each of five rounds.
+            ErrorKind::Lost if error.to_string().contains("a set was not acquired") => {
+                let lasts = task.settings.max_hold.map_or(task.ttl, |most| most.min(task.ttl));
+                task.names.len() > 1 && (is_disturbed || cx.io.now >= *began + lasts * 4)
+            }
             ErrorKind::Lost => {
                 // In an acquire of several locks, the lost lease need not be that of the first.
                 let named = Subject { lock: error.lock().unwrap_or(&lock), ..subject };

@@ -1,6 +1,7 @@
 //! Closes a client: ends its waits, lets leases continue for a grace period, then releases the
 //! rest.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -123,7 +124,16 @@ impl Machine {
     #[cfg(not(target_family = "wasm"))]
     pub(crate) fn unreleased_count(&self) -> usize {
         let pending = unreleased(&self.background_jobs, &self.token_calls).count();
+        let pending = pending + self.count_awaited_releases();
         self.closing.as_ref().map_or(0, |closing| pending.max(*closing.unreleased_count))
+    }
+
+    /// How many releases are in flight for callers, who learn of a failure themselves unless the process
+    /// ends first.
+    fn count_awaited_releases(&self) -> usize {
+        let in_background: BTreeSet<_> =
+            self.background_jobs.unreleased_leases().into_iter().collect();
+        self.leases.releasing().filter(|lease| !in_background.contains(lease)).count()
     }
 
     fn end_waits(&mut self) {
@@ -148,6 +158,10 @@ impl Machine {
         let has_requests_in_flight = has_requests_in_flight || !self.actions.is_empty();
         let is_drained = self.closing.as_ref().is_some_and(Closing::is_in_grace_period)
             && !self.has_unreleased_locks();
+        let is_last_step = self.closing.as_ref().is_some_and(
+            |closing| matches!(closing.stage, CloseStage::Releasing { until, .. } if now >= until),
+        );
+        let awaited_releases = if is_last_step { self.count_awaited_releases() } else { 0 };
         let Some(closing) = &mut self.closing else { return false };
         match closing.stage {
             CloseStage::Grace { until } if now >= until || is_drained => {
@@ -165,7 +179,7 @@ impl Machine {
             {
                 closing.stage = CloseStage::Disconnecting;
                 let unreleased = || unreleased(&self.background_jobs, &self.token_calls);
-                *closing.unreleased_count = unreleased().count();
+                *closing.unreleased_count = unreleased().count() + awaited_releases;
                 self.log_records.extend(unreleased_warnings(unreleased()));
                 for lease in self.background_jobs.unreleased_leases() {
                     self.end_release_wait(lease, Err(Error::closed()));

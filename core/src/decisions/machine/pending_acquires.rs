@@ -24,7 +24,7 @@ use crate::decisions::attempt::WaitLimit;
 use crate::decisions::done_markers::MarkerRetries;
 use crate::decisions::group::{Step, count_lost_round, limit_after_restart};
 use crate::decisions::replica_tries::{self, ReplicaBackoff, too_few_replicas};
-use crate::decisions::timeouts::{set_timed_out, timed_out};
+use crate::decisions::timeouts::{set_ended_early, set_timed_out, timed_out};
 
 /// A single attempt, limited only by the client's response timeout.
 pub(crate) const ONCE: WaitLimit = WaitLimit::Once(Duration::MAX);
@@ -59,10 +59,14 @@ pub(super) struct PendingAcquire {
     pub(super) supersedes: Option<Arc<str>>,
     /// The leases acquired so far, in acquisition order.
     pub(super) taken: Vec<LeaseId>,
+    /// When the acquire began. Unlike `since`, a restart does not move this.
+    began: Unhashed<Moment>,
     /// When the last lease was added to `taken`.
     last_grant_at: Unhashed<Moment>,
     /// How often the acquire has had all locks, but one of the leases had ended.
     pub(super) lost_rounds: u8,
+    /// Why a lease has ended in the last of those rounds.
+    last_loss: Option<LossReason>,
     /// Whether an attempt may request the next locks, too.
     pub(super) takes_sets: bool,
     /// How much of its budget of claims a waiting caller has spent (`sets.rs`): one for each lock
@@ -126,8 +130,10 @@ impl PendingAcquire {
             job,
             supersedes: None,
             taken: Vec::new(),
+            began: Unhashed(params.since),
             last_grant_at: Unhashed(Moment::PAST),
             lost_rounds: 0,
+            last_loss: None,
             stage: AcquireStage::Acquiring,
             replica_backoff: ReplicaBackoff::default(),
             error: None,
@@ -273,6 +279,7 @@ impl Machine {
                 }
             }
             Step::Release => {
+                acquire.last_loss = loss.as_ref().map(|(_, reason)| *reason);
                 let next_round = loss.map_or(Ok(()), |(name, reason)| {
                     count_lost_round(&mut acquire.lost_rounds, reason)
                         .map_err(|error| error.at(&name))
@@ -306,7 +313,7 @@ impl Machine {
     fn explain_slow_set(&self, acquire: &PendingAcquire, error: Error) -> Error {
         let PendingAcquire { wait_limit, since, is_try, ref taken, .. } = *acquire;
         // In phases, each single attempt has a timeout of its own.
-        if taken.is_empty() || acquire.phases.is_some() {
+        if taken.is_empty() && acquire.last_loss.is_none() || acquire.phases.is_some() {
             return error;
         }
         let is_unexplained = match error.kind() {
@@ -319,13 +326,13 @@ impl Machine {
         let timeout = self.timeout_for(acquire.current_options().ttl);
         let (end, last_grant_at) =
             (wait_limit.deadline(since, self.now, timeout), *acquire.last_grant_at);
-        if is_unexplained
-            && end <= self.now
-            && end.since(last_grant_at) < last_grant_at.since(since)
-        {
-            set_timed_out(taken.len(), acquire.lock.count(), end.since(since), is_try)
-        } else {
-            error
+        let has_stalled = end.since(last_grant_at) >= last_grant_at.since(*acquire.began);
+        if !is_unexplained || self.now < end || has_stalled {
+            return error;
+        }
+        match acquire.last_loss {
+            Some(reason) => set_ended_early(reason, is_try),
+            None => set_timed_out(taken.len(), acquire.lock.count(), end.since(since), is_try),
         }
     }
 

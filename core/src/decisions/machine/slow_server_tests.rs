@@ -125,6 +125,18 @@ fn a_set_that_takes_longer_than_its_timeout_does_not_blame_the_server() {
 }
 
 #[test]
+fn the_timeout_of_a_set_that_had_to_begin_again_names_that_cause() {
+    let options = LockOptions { max_hold: Some(SECOND), ..LockOptions::default() };
+    // The first round takes 7 s, so the time is up before, at and after the second round's first grant.
+    for ms in [6_990, 7_030, 9_000] {
+        let mut machine = acquiring(&options, WaitLimit::For(Duration::from_millis(ms)), false);
+        let error = error_of(run(&mut machine, |request, sent| Ok(serve(request, sent))));
+        assert_eq!(error.kind(), ErrorKind::AcquireTimeout, "{error}");
+        assert_eq!(error.to_string().contains("longer max_hold"), ms > 7_000, "{error}");
+    }
+}
+
+#[test]
 fn an_outage_during_a_set_is_reported_as_one() {
     let mut machine = acquiring(&LockOptions::default(), WaitLimit::For(2 * SECOND), false);
     let serve_briefly = |request, sent| {
