@@ -282,4 +282,5 @@ internal fun allTransactions(): List<SpringTransaction> = if (hasSpring) SpringT
 internal fun transactionsAround(): List<SpringTransaction> = allTransactions().filterNot { it.isOver }
 
 /** Returns the open transactions in which this thread can write. They keep what it releases. */
-internal fun joinedTransactions(): List<SpringTransaction> = if (hasSpring) SpringTransaction.writable() else emptyList()
+internal fun joinedTransactions(): List<SpringTransaction> =
+    if (hasSpring) SpringTransaction.writable() else emptyList()
