@@ -100,6 +100,7 @@ NEED_OTHER_LIBRARIES = [
     "test_transactions.py",
     "test_typing.py",
     "test_transactions_sqlalchemy.py",
+    "test_transactions_workers.py",
     "test_watch.py",
 ]
 """Files whose tests all get the mark `ci`. The quick tier does not even import them."""

@@ -181,8 +181,33 @@ def test_a_lazy_connect_refuses_a_selected_database_at_an_acquire(
                 with refused():
                     await done(getattr(lock, call)())
             assert not databases_with(own_server, "a")
-            await done(theirs.select(0))
-            await done((await done(getattr(client.lock("a"), call)())).release())
+            await done(client.close())
+
+    asyncio.run(main())
+
+
+@every_library
+def test_a_lazy_connect_refuses_concurrent_and_later_acquires(
+    library: str, own_server: Server
+) -> None:
+    connect: Any = fencelock.aio.connect if "asyncio" in library else fencelock.connect
+
+    async def main() -> None:
+        async def acquire(name: str) -> object:
+            lock = client.lock(name)
+            return await (
+                lock.acquire() if "asyncio" in library else asyncio.to_thread(lock.acquire)
+            )
+
+        async with opened(library, own_server.port) as (theirs, _):
+            client = connect(theirs, lazy=True)
+            await done(theirs.select(3))
+            ends = await asyncio.gather(*map(acquire, "abcdef"), return_exceptions=True)
+            assert {type(end) for end in ends} == {fencelock.InvalidArgumentError}
+            # The pool's next connection is in the database of the settings.
+            await done(theirs.connection_pool.disconnect())
+            with refused():
+                await acquire("a")
             await done(client.close())
 
     asyncio.run(main())

@@ -8,6 +8,7 @@ import contextlib
 import contextvars
 import gc
 import sys
+import threading
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -59,6 +60,13 @@ def is_kept(client: fencelock.Client) -> bool:
     """Acquires and releases the lock, and returns whether it is still taken."""
     client.lock("a", ttl=600).acquire(0).release()
     return is_taken(client)
+
+
+def in_thread(function: Callable[..., object], *args: object) -> None:
+    """Calls a function in a thread that knows nothing of its caller."""
+    thread = threading.Thread(target=contextvars.Context().run, args=(function, *args))
+    thread.start()
+    thread.join()
 
 
 def balance(engine: Engine) -> int:
@@ -332,15 +340,17 @@ def test_a_session_counts_that_a_child_uses_under_the_lock(
 
 
 @pytest.mark.parametrize("kind", ["session", "connection"])
-def test_a_pools_transaction_keeps_only_the_lock_of_its_creator(
+def test_a_threads_transaction_keeps_only_the_lock_of_its_creator(
     client: fencelock.Client, engine: Engine, kind: str
 ) -> None:
+    leases: list[fencelock.Lease] = []
     own: Any = Session(engine) if kind == "session" else engine.connect()
-    with own, ThreadPoolExecutor(1) as pool, ThreadPoolExecutor(1) as other_request:
+    with own, ThreadPoolExecutor(1) as pool:
         with client.lock("a"):
-            unrelated = other_request.submit(client.lock("b").acquire).result()
-            pool.submit(own.execute, UPDATE).result()
-            other_request.submit(unrelated.release).result()
+            unrelated = client.lock("b")
+            in_thread(lambda: leases.append(unrelated.acquire()))
+            in_thread(own.execute, UPDATE)
+            in_thread(leases[0].release)
         assert [one.name for one in client.list()] == ["a"]
         pool.submit(own.commit).result()
         assert not client.list()
@@ -466,7 +476,7 @@ def test_a_child_that_began_before_the_acquire_keeps_no_lock(
         with client.lock("outer"):
             earlier = contextvars.copy_context()
             with client.lock("a"):
-                pool.submit(earlier.run, deposit, session).result()
+                in_thread(earlier.run, deposit, session)
         assert [one.name for one in client.list()] == ["outer"]
 
 

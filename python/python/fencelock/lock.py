@@ -16,8 +16,6 @@ from fencelock._arguments._options import Duration, deferred_kind, optional_seco
 from fencelock._arguments._templates import refuse_template
 from fencelock._process import _events, _greenlets
 from fencelock._process._no_gil import NO_GIL
-from fencelock._redis._connecting import check_before_first_acquire
-from fencelock._redis._probes import run_check
 from fencelock._scopes import _own_waits, _streams
 from fencelock._scopes._commits import CommitGuard
 from fencelock._scopes._entries import FrameInfo
@@ -122,11 +120,12 @@ class Lock(LockBase[Lease]):
     def _take(self, limit: float | None, caller_id: CallerId | None) -> Lease:
         """Like `_acquire`, but dropping the lease releases it unless `has_reached_caller`."""
         if self._client._unchecked is not None:
-            run_check(check_before_first_acquire(self._client))
+            self._client._unchecked.run(self._client)
         if _streams.returned.get():
             _streams.make_way(self)
-        if not (_kept.finders and (transactions := _kept.find_lenders(self))):
+        if not _kept.finders:
             return self._take_new(limit, caller_id)
+        transactions = _kept.find_open()
         if (lease := self._take_kept(transactions, caller_id)) is not None:
             return lease
         with _kept.waiting(transactions, self, limit) as limit_inside:
@@ -203,10 +202,10 @@ class Lock(LockBase[Lease]):
         if _events.started_generation != _native.fork_generation():
             _events.start()
         if self._client._unchecked is not None:
-            run_check(check_before_first_acquire(self._client))
+            self._client._unchecked.run(self._client)
         if _streams.returned.get():
             _streams.make_way(self)
-        if _kept.finders and (lease := self._take_kept(_kept.find_lenders(self), caller_id)):
+        if _kept.finders and (lease := self._take_kept(_kept.find_open(), caller_id)):
             return lease
         hub = _greenlets.current_hub()
         if hub is None:

@@ -39,6 +39,7 @@ from fencelock._transactions import _holds
 from fencelock.errors import LossReason
 
 if TYPE_CHECKING:
+    from fencelock._redis._connecting import LazyCheck
     from fencelock._transactions._kept import PendingJob
 
 LeaseT = TypeVar("LeaseT", bound="LeaseBase")
@@ -75,8 +76,8 @@ class ClientBase(metaclass=_hints.HintedMeta):
         self._native = native
         self._store = native.server, native.prefix
         self._grace_end: float | None = None
-        # The Redis client of a lazy `connect`, until an acquire has checked its database.
-        self._unchecked: object = None
+        # The check of a lazy `connect`'s Redis client, until it has passed.
+        self._unchecked: LazyCheck | None = None
         self._credentials: CredentialSource | None = None
         live_clients.add(self)
         _events.start()

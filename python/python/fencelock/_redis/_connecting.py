@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import threading
 from contextlib import suppress
 from importlib import import_module
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
 from fencelock._redis._clients import library_of, source_of
@@ -16,11 +17,16 @@ from fencelock._redis._probes import (
     compare_keys,
     open_connections,
     run_check,
+    run_check_async,
 )
 from fencelock._redis._sending import kind_of
+from fencelock._scopes._tracking import trio_task
 from fencelock.errors import InvalidArgumentError, UnavailableError
 
 if TYPE_CHECKING:
+    import asyncio
+    from collections.abc import Awaitable, Callable
+
     from fencelock._api._base import ClientBase
 
 _checked_pools: WeakSet[object] = WeakSet()
@@ -73,21 +79,59 @@ def check_lazily(given: object, ours: ClientBase) -> None:
     """
     check_open_client(given)
     if library_of(given):
-        ours._unchecked = given
+        ours._unchecked = LazyCheck(given)
 
 
-def check_before_first_acquire(ours: ClientBase) -> Check[None]:
-    """Checks the database of a lazy `connect`'s Redis client. After an error, it stays unchecked.
+class LazyCheck:
+    """Checks the database of a lazy `connect`'s Redis client, at the first acquire.
 
-    Raises:
-        FencelockError: The same errors as `check_keys`.
+    Only one of the pool's connections has selected the database, and a second question might get
+    another one. So concurrent acquires wait for one answer, and a refusal is final.
     """
-    given = _as_client(ours._unchecked)
-    if library_of(given) and can_call(given, is_async=ours._is_async):
-        yield from _check_database(given)
-    else:
-        check_open_client(given)
-    ours._unchecked = None
+
+    def __init__(self, given: object) -> None:
+        self._given = given
+        self._refusal: str | None = None
+        # A signal handler may acquire a lock while its thread runs the check.
+        self._threads = threading.RLock()
+        self._tasks: dict[asyncio.AbstractEventLoop, asyncio.Lock] = {}
+
+    def run(self, ours: ClientBase) -> None:
+        """Runs the check on this thread, unless it has an answer.
+
+        Raises:
+            FencelockError: The same errors as `check_keys`.
+        """
+        with self._threads:
+            run_check(self._check(ours))
+
+    async def run_async(
+        self, ours: ClientBase, run_operation: Callable[..., Awaitable[Any]]
+    ) -> None:
+        """Like `run`, in an event loop. `run_operation` awaits an operation of the engine."""
+        if not can_call(_as_client(self._given), is_async=True) or trio_task() is not None:
+            # Only the clients of asyncio have a call to await.
+            return self.run(ours)
+        import asyncio
+
+        async with self._tasks.setdefault(asyncio.get_running_loop(), asyncio.Lock()):
+            await run_check_async(self._check(ours), run_operation)
+
+    def _check(self, ours: ClientBase) -> Check[None]:
+        if self._refusal is not None:
+            raise InvalidArgumentError(self._refusal)
+        if ours._unchecked is None:
+            return
+        given = _as_client(self._given)
+        try:
+            if can_call(given, is_async=ours._is_async):
+                yield from _check_database(given)
+            else:
+                check_open_client(given)
+        except InvalidArgumentError as error:
+            self._refusal = str(error)
+            raise
+        ours._unchecked = None
 
 
 def check_pool_once(given: object) -> None:

@@ -1,11 +1,12 @@
 """Identifies the callers that use SQLAlchemy, and relates them to the creator of a session.
 
 A session may be used by others than its creator. A thread may have no context of the creator, so
-the session itself leads back. A task that ends leaves its kept locks to the creator's other tasks.
+the session itself leads back. A call in a thread pool also leads back to its submitter.
 """
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Iterator
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, TypeAlias
@@ -13,16 +14,12 @@ from weakref import WeakKeyDictionary, ref
 
 from fencelock import _native
 from fencelock._scopes._tracking import current_caller
-from fencelock._transactions import _waiters
 
 if TYPE_CHECKING:
-    from fencelock._process._leases import LockKey
     from fencelock._transactions._kept import Transaction
 
 Identity: TypeAlias = "tuple[int, object, ref[Any] | None]"
 """The process, the thread and the task. Greenlets need no id, as each begins with a new context."""
-
-_LocksByTransaction: TypeAlias = "WeakKeyDictionary[Transaction, set[LockKey]]"
 
 _substitution: ContextVar[tuple[Identity, Identity] | None] = ContextVar(
     "fencelock.substitution", default=None
@@ -43,100 +40,103 @@ def act_for(identity: Identity) -> None:
     _substitution.set((identify_caller(), identity))
 
 
-def find_task() -> Any:  # noqa: ANN401
-    """Returns the caller's task of asyncio, or None. trio's have no `done`, as each is awaited."""
-    weak = identify_caller()[2]
+def find_task(identity: Identity | None = None) -> Any:  # noqa: ANN401
+    """Returns a caller's task of asyncio, or None. trio's have no `done`, as each is awaited."""
+    weak = (identity or identify_caller())[2]
     task = None if weak is None else weak()
     return task if hasattr(task, "done") else None
 
 
 class Caller:
-    """A thread or task that has created a session or connection, or has left a lock to one.
+    """A thread or task that has created a session or connection, or has submitted a `PoolCall`.
 
     Attributes:
-        ancestors: The callers whose context this one has inherited.
-        in_threads: The transactions of this caller's sessions that other threads have used.
-        kept: The locks that this task has released in the transactions of its ancestors' sessions.
-        is_end_watched: Whether the task's end calls `leave_locks`.
-        left: The locks that ended tasks have released in the transactions of this one's sessions.
+        in_threads: The transactions that other threads have used for this caller: those of its
+            sessions, and those that its ended `PoolCall`s have left open.
     """
 
-    def __init__(self, identity: Identity, ancestors: list[Caller]) -> None:
+    def __init__(self, identity: Identity) -> None:
         self.identity = identity
-        self.ancestors = [ref(one) for one in ancestors]
         self.in_threads: WeakKeyDictionary[Transaction, None] = WeakKeyDictionary()
-        self.kept: _LocksByTransaction = WeakKeyDictionary()
-        self.is_end_watched = False
-        self.left: _LocksByTransaction = WeakKeyDictionary()
 
-    def leave_locks(self, _task: object) -> None:
-        """Passes the kept locks on, as the task has ended before their transactions."""
-        for transaction in _find_open(self.kept):
-            if (creator := transaction.creator) is not None:
-                creator.left.setdefault(transaction, set()).update(self.kept[transaction])
-                for key in self.kept[transaction]:
-                    _waiters.offer(key)
+    def done(self) -> bool:
+        """Returns False, as the record of a thread is dropped with that thread's context."""
+        return False
 
+
+class PoolCall:
+    """A work item of a `ThreadPoolExecutor`.
+
+    Attributes:
+        submitter: The caller of `submit`.
+        around: The transactions that the submitter had used at that time.
+        given: The function and its arguments, until the call ends.
+        used: The transactions that the call has used.
+    """
+
+    def __init__(self, around: list[ref[Any]], given: tuple[object, ...]) -> None:
+        self.submitter = register()
+        self.around = around
+        self.given = given
+        self.used: WeakKeyDictionary[Transaction, None] = WeakKeyDictionary()
+
+    def done(self) -> bool:
+        """Whether the call has ended. The name is that of a task's method."""
+        return not self.given
+
+    def end(self) -> None:
+        """Leaves the call's open transactions to its submitter."""
+        self.given = ()
+        for transaction in _find_open(self.used):
+            self.submitter.in_threads[transaction] = None
+
+    def find_submitters_transactions(self) -> list[Transaction]:
+        """Returns the open transactions of the submitter, and of the threads that work for it."""
+        around = (one for weak in self.around if (one := weak()) and not one.has_ended)
+        return [*around, *_find_open(self.submitter.in_threads)]
+
+
+class _PoolThread(threading.local):
+    call: PoolCall | None = None
+
+
+pool_thread = _PoolThread()
+"""The call that this thread runs. A context variable would not do, as `to_thread` replaces all."""
 
 latest: ContextVar[Caller | None] = ContextVar("fencelock.caller", default=None)
-"""The record of the caller, or else that of its nearest ancestor with one."""
+"""The record of the caller, or else that of a caller whose context it has inherited."""
 
 
-def _find_open(table: WeakKeyDictionary[Transaction, Any]) -> Iterator[Transaction]:
+def _find_open(table: WeakKeyDictionary[Transaction, None]) -> Iterator[Transaction]:
     # `keyrefs` makes a copy in one step, as another thread may add a transaction.
     return (one for weak in table.keyrefs() if (one := weak()) is not None and not one.has_ended)
 
 
-def find_lineage() -> list[Caller]:
-    """Returns the records of the caller and its ancestors."""
-    if (last := latest.get()) is None:
-        return []
-    return [last, *(one for weak in last.ancestors if (one := weak()) is not None)]
-
-
-def _find_own() -> Caller | None:
+def find_own() -> Caller | None:
+    """Returns the caller's record, if it has one."""
     last = latest.get()
     return last if last is not None and last.identity == identify_caller() else None
 
 
 def register() -> Caller:
     """Returns the caller's record. The first call in a context creates it."""
-    if (own := _find_own()) is None:
-        own = Caller(identify_caller(), find_lineage())
+    if (own := find_own()) is None:
+        own = Caller(identify_caller())
         latest.set(own)
     return own
 
 
 def note_use(transaction: Transaction) -> None:
-    """Tells a session's creator that another thread uses its transaction."""
-    creator = transaction.creator
-    if creator is not None and creator is not _find_own() and identify_caller()[2] is None:
+    """Notes a thread's use of a transaction, for the session's creator and for the submitter."""
+    if identify_caller()[2] is not None:
+        return
+    if (call := pool_thread.call) is not None:
+        call.used[transaction] = None
+    if (creator := transaction.creator) is not None and creator is not find_own():
         creator.in_threads[transaction] = None
 
 
 def find_in_threads() -> list[Transaction]:
-    """Returns the open transactions of the caller's sessions that other threads have used."""
-    own = _find_own()
+    """Returns the open transactions that other threads have used for the caller."""
+    own = find_own()
     return list(_find_open(own.in_threads)) if own is not None and own.in_threads else []
-
-
-def note_kept(transaction: Transaction, key: LockKey) -> None:
-    """Notes that the caller has released a lock, which this transaction keeps."""
-    creator = transaction.creator
-    if creator is None or creator is _find_own() or (task := find_task()) is None:
-        return
-    if not (own := register()).is_end_watched:
-        own.is_end_watched = True
-        task.add_done_callback(own.leave_locks)
-    own.kept.setdefault(transaction, set()).add(key)
-
-
-def find_left(lineage: list[Caller], key: LockKey) -> list[Transaction]:
-    """Returns the transactions of these callers' sessions in which an ended task left a lock."""
-    return [
-        transaction
-        for caller in lineage
-        if caller.left
-        for transaction in _find_open(caller.left)
-        if key in caller.left[transaction]
-    ]

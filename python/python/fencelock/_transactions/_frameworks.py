@@ -16,13 +16,20 @@ from fencelock._process import _events
 
 if TYPE_CHECKING:
     # PyInstaller packs only the modules that an import statement names.
-    from fencelock._transactions import _anyio, _django, _sqlalchemy, _sqlalchemy_orm  # noqa: F401
+    from fencelock._transactions import (  # noqa: F401
+        _anyio,
+        _django,
+        _executors,
+        _sqlalchemy,
+        _sqlalchemy_orm,
+    )
 
 _HOOKS: Final = {
     "_django": {"django.db.backends.base.base"},
     "_sqlalchemy": {"sqlalchemy"},
     "_sqlalchemy_orm": {"sqlalchemy.orm"},
     "_anyio": {"anyio.to_thread", "sqlalchemy"},
+    "_executors": {"concurrent.futures.thread", "sqlalchemy"},
 }
 """Each module whose import installs hooks, with the frameworks' modules that it waits for."""
 

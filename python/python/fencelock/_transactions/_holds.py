@@ -12,7 +12,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, TypeAlias
 from weakref import WeakKeyDictionary, WeakSet, ref
 
-from fencelock._transactions._callers import find_task, identify_caller
+from fencelock._transactions._callers import find_own, find_task, identify_caller, pool_thread
 
 if TYPE_CHECKING:
     from fencelock._transactions._kept import Transaction
@@ -30,7 +30,8 @@ class _Holder:
     Attributes:
         used: For each transaction, the number of the last acquire that its users were started
             after.
-        tasks: For each transaction, the child tasks of asyncio that have used it.
+        tasks: For each transaction, the child tasks of asyncio that have used it, and the pool's
+            call that has created its session.
         loans: The names of the lent leases that are in use, by their owners and their numbers.
     """
 
@@ -53,9 +54,15 @@ def _find_holders() -> list[tuple[_Holder, int]]:
 
 
 class Hold:
-    """The time from an acquire to its release. A `_Holder` lives as long as one of its holds."""
+    """The time from an acquire to its release. A `_Holder` lives as long as one of its holds.
 
-    __slots__ = ("_holder", "_number", "owners")
+    Attributes:
+        owners: The transactions that have worked under the lease before, if it is lent.
+        call: The pool's call that has acquired the lease, if one has.
+        lender: The transaction that has lent the lease although the holder had not used it yet.
+    """
+
+    __slots__ = ("_holder", "_number", "call", "lender", "owners")
 
     def __init__(self, name: str, owners: Owners = frozenset()) -> None:
         """Begins a hold of the caller. Only a lent lease has `owners`."""
@@ -63,6 +70,8 @@ class Hold:
         holder = next((one for one, _ in around if one.caller == caller), None) or _Holder(caller)
         holder.acquires += 1
         self._holder, self._number, self.owners = holder, holder.acquires, owners
+        self.call = pool_thread.call
+        self.lender: ref[Transaction] | None = None
         others = ((ref(one), number) for one, number in around if one is not holder)
         holders.set((*others, (ref(holder), self._number)))
         if owners:
@@ -77,6 +86,10 @@ class Hold:
         tasks = self._holder.tasks
         return [one for one in found if all(task.done() for task in tasks.get(one, ()))]
 
+    def has_used(self, transaction: Transaction) -> bool:
+        """Whether the holder or a child, also one that still runs, has used this transaction."""
+        return self._holder.used.get(transaction, 0) >= self._number
+
     def end(self) -> None:
         """Notes the release."""
         if (names := self._holder.loans.get(self.owners)) is not None:
@@ -90,8 +103,12 @@ def note_use(transaction: Transaction) -> None:
     for holder, number in _find_holders():
         if holder.used.get(transaction, 0) < number:
             holder.used[transaction] = number
-        if holder.caller != identify_caller() and (task := find_task()) is not None:
-            holder.tasks.setdefault(transaction, WeakSet()).add(task)
+        if holder.caller == identify_caller():
+            continue
+        # A thread can't be cancelled, so one that runs on with the holder's session still counts.
+        child = find_task() or (pool_thread.call if transaction.creator is find_own() else None)
+        if child is not None:
+            holder.tasks.setdefault(transaction, WeakSet()).add(child)
 
 
 def find_loans() -> Iterator[tuple[str, Owners]]:

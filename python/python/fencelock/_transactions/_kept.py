@@ -17,7 +17,7 @@ from fencelock import _native
 from fencelock._api._sets import HeldSet
 from fencelock._process import _events, _greenlets
 from fencelock._scopes._tracking import end_scope, trio_task
-from fencelock._transactions import _abandoned, _callers, _holds, _waiters
+from fencelock._transactions import _abandoned, _callers, _holds, _lenders, _waiters
 from fencelock.errors import (
     AcquireTimeoutError,
     FencelockError,
@@ -88,6 +88,11 @@ class Transaction:
     Attributes:
         creator: With SQLAlchemy, the caller that has created the session or connection.
         has_failed: Whether the database will turn the commit into a rollback, without an error.
+        is_committing: Whether the check before the commit has begun.
+        unproven_loans: The leases that callers have borrowed without having used this transaction,
+            by the ids of their native leases, each with its name and, once that has begun, its
+            hold. The commit fails unless the borrower uses the transaction in that hold.
+        misused_lock: The name of such a lease, if its hold has ended without that use.
     """
 
     def __init__(self) -> None:
@@ -97,6 +102,13 @@ class Transaction:
         self.has_releases = False
         self.has_ended = False
         self.has_failed = False
+        self.is_committing = False
+        self.unproven_loans: dict[int, tuple[str, _holds.Hold | None]] = {}
+        self.misused_lock: str | None = None
+
+    def find_owner(self) -> object:
+        """With SQLAlchemy, returns the session or connection."""
+        return None
 
     def join(self) -> list[Transaction]:
         """Makes the caller a user of this transaction, and returns those that count for it."""
@@ -115,7 +127,17 @@ class Transaction:
         raise NotImplementedError
 
     def check(self, wait: Wait = _greenlets.call) -> None:
-        """Raises `LockLostError` if the transaction must not commit."""
+        """Raises `LockLostError` or `WouldDeadlockError` if the transaction must not commit."""
+        self.is_committing = True
+        loans = self.unproven_loans.copy().values()
+        unused = (name for name, hold in loans if hold is None or not hold.has_used(self))
+        if (name := next(unused, self.misused_lock)) is not None:
+            raise WouldDeadlockError(
+                f"lock {name!r}: another task or thread has shared it with this transaction "
+                "without using its session, and so may have missed its changes; commit before you "
+                "await or submit that work, or let it run a statement in this session",
+                lock=name,
+            )
         if self.has_releases:
             wait(self.native.check, self.native.begin_check)
 
@@ -166,28 +188,36 @@ def find_open() -> list[Transaction]:
     return [transaction for find in finders for transaction in find()]
 
 
-def _join_left(lock: LockBase[Any]) -> None:
-    """Makes the caller a user of the transactions in which an ended task has left it a lock."""
-    for transaction in _callers.find_left(_callers.find_lineage(), lock._key):
-        transaction.join()
-
-
-def find_lenders(*locks: LockBase[Any]) -> list[Transaction]:
-    """Like `find_open`, before an acquire of these locks."""
-    for lock in locks if _holds.is_enabled else ():
-        _join_left(lock)
-    return find_open()
-
-
 def _join_used(lease: LeaseBase) -> list[Transaction]:
     """Returns the counting transactions that were used under a lease, also by others."""
-    used = () if lease._hold is None else (*lease._hold.find_used(), *_callers.find_in_threads())
+    if (hold := lease._hold) is None:
+        return []
+    used = [*hold.find_used(), *_callers.find_in_threads()]
+    if (call := _callers.pool_thread.call) is not None and call is not hold.call:
+        # The call releases a lease that it has not acquired, and so does that for its submitter.
+        used += call.find_submitters_transactions()
     return [transaction for one in used for transaction in one.join()]
+
+
+def _find_lender(lease: LeaseBase) -> Transaction | None:
+    """Returns the transaction that has lent a lease to a caller that had not used it."""
+    hold = lease._hold
+    return None if hold is None or hold.lender is None else hold.lender()
+
+
+def _excuse_loan(lease: LeaseBase) -> None:
+    """Lets the lender commit, as none of the program's code has run under the loan."""
+    if (lender := _find_lender(lease)) is not None:
+        lender.unproven_loans.pop(id(lease._native), None)
 
 
 def _end_hold(lease: LeaseBase) -> None:
     if (hold := lease._hold) is None:
         return
+    if (lender := _find_lender(lease)) is not None and id(lease._native) in lender.unproven_loans:
+        if not hold.has_used(lender):
+            lender.misused_lock = lease.name
+        del lender.unproven_loans[id(lease._native)]
     lease._hold = None
     hold.end()
     for transaction in hold.find_used() if hold.owners else ():
@@ -222,8 +252,7 @@ def keep(lease: LeaseBase, transactions: list[Transaction] | None = None) -> boo
     if _holds.is_enabled:
         owners = [one for weak in lease._owners if (one := weak()) and not one.has_ended]
         lease._owners = frozenset(map(ref, [*owners, *used] or transactions))
-        for transaction in transactions:
-            _callers.note_kept(transaction, lease._lock._key)
+        _lenders.note_kept(transactions, lease._lock._key)
     end_scope(lease)
     _waiters.offer(lease._lock._key)
     return True
@@ -269,8 +298,49 @@ def lend(transactions: list[Transaction], lock: LockBase[LeaseT]) -> LeaseT | No
     if lock._others:
         # The set has asked for each of its locks, by `lending`.
         return None
-    kept = _native.Transaction.lend(_natives(transactions), lock._native)
-    return None if kept is None else lock._reuse_lease(kept)
+    if not (transactions or _lenders.find_keepers(lock._key)):
+        return None
+    loan = _borrow(transactions, lock, None)
+    return None if loan is None else _begin_loan(lock, *loan)
+
+
+def _borrow(
+    transactions: list[Transaction], lock: LockBase[Any], borrower: _lenders.Borrower | None
+) -> tuple[LeaseBase, Transaction | None] | None:
+    """Returns a kept lease, with its lender unless that is one of the caller's `transactions`."""
+    if (kept := _native.Transaction.lend(_natives(transactions), lock._native)) is not None:
+        return kept, None
+    if not _holds.is_enabled:
+        return None
+    for lender in (borrower or _lenders.Borrower()).find_offers(lock._key):
+        if lender.is_committing:
+            continue
+        if (kept := _native.Transaction.lend([lender.native], lock._native)) is not None:
+            # Either a commit in another thread sees this entry, or this thread sees that commit.
+            lender.unproven_loans[id(kept._native)] = kept.name, None
+            if not lender.is_committing:
+                return kept, lender
+            _cancel_loan(kept, lender)
+    return None
+
+
+def _cancel_loan(kept: LeaseBase, lender: Transaction | None) -> None:
+    if lender is not None:
+        del lender.unproven_loans[id(kept._native)]
+    give_back([kept])
+
+
+def _begin_loan(lock: LockBase[LeaseT], kept: LeaseBase, lender: Transaction | None) -> LeaseT:
+    if lender is not None and lender.creator is not None and lender.creator is _callers.find_own():
+        # A session's creator is inside its transaction, whoever has done the work so far.
+        lender.join()
+        del lender.unproven_loans[id(kept._native)]
+        lender = None
+    lease = lock._reuse_lease(kept)
+    if lender is not None and lease._hold is not None:
+        lease._hold.lender = ref(lender)
+        lender.unproven_loans[id(kept._native)] = lease.name, lease._hold
+    return lease
 
 
 async def wait_or_borrow(
@@ -280,33 +350,33 @@ async def wait_or_borrow(
 
     Returns the lease, and whether it was lent.
     """
-    lineage = _callers.find_lineage()
-    if lock._others or not (transactions or lineage) or trio_task() is not None:
+    if lock._others or not (transactions or _holds.is_enabled) or trio_task() is not None:
         return await wait(), False
+    borrower = _lenders.Borrower()
 
-    def borrow() -> LeaseBase | None:
-        lenders = [*transactions, *_callers.find_left(lineage, lock._key)]
+    def borrow() -> tuple[LeaseBase, Transaction | None] | None:
         # If the kept lease can't serve this request, the wait goes on until its timeout.
         with suppress(FencelockError):
-            return _native.Transaction.lend(_natives(lenders), lock._native)
+            return _borrow(transactions, lock, borrower)
         return None
 
-    lease, kept = await _waiters.wait_or_borrow(
-        lock._key, wait, borrow, lambda unused: give_back([unused])
+    lease, loan = await _waiters.wait_or_borrow(
+        lock._key,
+        wait,
+        borrow,
+        lambda unused: _cancel_loan(*unused),
+        lambda: bool(_lenders.find_keepers(lock._key)),
     )
-    if lease is not None:
-        return lease, False
-    _join_left(lock)
-    return lock._reuse_lease(kept), True
+    return (_begin_loan(lock, *loan), True) if lease is None else (lease, False)
 
 
 @contextmanager
 def lending(locks: Sequence[LockBase[LeaseT]]) -> Iterator[dict[int, LeaseT]]:
     """Lends the kept leases of a set, by their locks' positions. An error gives them back."""
     lent: dict[int, LeaseT] = {}
-    transactions = find_lenders(*locks)
+    transactions = find_open()
     try:
-        for index, lock in enumerate(locks if transactions else ()):
+        for index, lock in enumerate(locks):
             if (lease := lend(transactions, lock)) is not None:
                 lent[index] = lease
         yield lent
@@ -318,6 +388,7 @@ def lending(locks: Sequence[LockBase[LeaseT]]) -> Iterator[dict[int, LeaseT]]:
 def give_back(lent: Iterable[LeaseBase]) -> None:
     """Returns lent leases that have not reached the program to their transactions."""
     for lease in lent:
+        _excuse_loan(lease)
         if not keep(lease, []):
             lease._native.give_back()
 
@@ -326,15 +397,25 @@ def give_back(lent: Iterable[LeaseBase]) -> None:
 def waiting(
     transactions: list[Transaction], lock: LockBase[Any], limit: float | None
 ) -> Iterator[float | None]:
-    """Surrounds a wait inside transactions: gives its timeout, and explains that when it ends."""
-    if limit is None:
+    """Surrounds a wait: gives its timeout inside transactions, and explains that when it ends."""
+    if limit is None and transactions:
         locks = (one for one in (lock, *lock._others) if one._options.until_commit)
         limit = next(filter(None, (one._native.timeout_in_transaction for one in locks)), None)
     try:
         yield limit
     except AcquireTimeoutError as error:
-        if not isinstance(error, WouldDeadlockError):
+        if isinstance(error, WouldDeadlockError):
+            raise
+        if transactions:
             error.args = (f"{error}{_native.Transaction.timeout_note(_natives(transactions))}",)
+        keepers = (
+            one for each in (lock, *lock._others) for one in _lenders.find_keepers(each._key)
+        )
+        if any(one.find_owner() is not None and one not in transactions for one in keepers):
+            error.args = (
+                f"{error}; if this task or thread works in the transaction that keeps the lock, "
+                "run a statement in its session before the acquire",
+            )
         raise
 
 
@@ -351,7 +432,11 @@ def is_job_done(lease: LeaseBase) -> bool:
     """Whether the job of this lease is done, or will be when the caller's transactions commit."""
     if (job := lease._job) is None:
         return lease._native.is_done
-    return job.commits_left == sum(job in one.pending_jobs() for one in find_open())
+    transactions = {*find_open(), *filter(None, [_find_lender(lease)])}
+    is_done = job.commits_left == sum(job in one.pending_jobs() for one in transactions)
+    if is_done:
+        _excuse_loan(lease)
+    return is_done
 
 
 def postpone_close(client: ClientBase, grace: float) -> bool:

@@ -66,6 +66,7 @@ class AlchemyTransaction(Transaction):
         """`owner` is the connection or session of `root`."""
         super().__init__()
         self.creator = getattr(owner, CREATOR, None)
+        self._owner = ref(owner)
         self.root = ref(root)
         self.has_write = False
         self.sessions: list[AlchemyTransaction] = []
@@ -73,6 +74,9 @@ class AlchemyTransaction(Transaction):
         self.foreign_lock: str | None = None
         self._read_beside: set[_holds.Owners] = set()
         self._jobs: list[tuple[PendingJob, list[object]]] = []
+
+    def find_owner(self) -> object:
+        return self._owner()
 
     def find_counting(self) -> Iterator[AlchemyTransaction]:
         """Yields the transactions that keep the locks of this one's users."""
@@ -116,6 +120,8 @@ class AlchemyTransaction(Transaction):
     def check(self, wait: Wait = _greenlets.call) -> None:
         if self.foreign_lock is not None:
             raise _foreign_lock_error(self.foreign_lock)
+        # A borrower that commits the transaction works in it.
+        _holds.note_use(self)
         super().check(wait)
 
     def open_savepoints(self) -> Iterator[object]:

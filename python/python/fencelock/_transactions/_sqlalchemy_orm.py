@@ -144,6 +144,18 @@ def _note_creators() -> None:
     Session.__init__ = note_creator  # type: ignore[method-assign,assignment]
 
 
+def _note_lookups() -> None:
+    """Wraps `Session.get`, which has no event if it finds its object in the identity map."""
+    get = Session.get
+
+    @functools.wraps(get)
+    def note_lookup(session: Session, *args: Any, **kwargs: Any) -> Any:  # noqa: ANN401
+        _note_use(session)
+        return get(session, *args, **kwargs)
+
+    Session.get = note_lookup  # type: ignore[method-assign,assignment]
+
+
 def _adopt_open_transactions() -> None:
     """Serves a program that imports fencelock inside a transaction, whose writes nobody saw."""
     for session in list(_sessions.values()):
@@ -155,4 +167,5 @@ def _adopt_open_transactions() -> None:
 
 
 _note_creators()
+_note_lookups()
 _adopt_open_transactions()

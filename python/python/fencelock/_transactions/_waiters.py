@@ -8,15 +8,18 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 from weakref import WeakKeyDictionary, ref
 
 if TYPE_CHECKING:
-    from asyncio import AbstractEventLoop
+    from asyncio import AbstractEventLoop, TimerHandle
 
     from fencelock._process._leases import LockKey
 
 T = TypeVar("T")
+
+_RETRY_INTERVAL: Final = 0.25
+"""The seconds between two tries to borrow. No event tells that a task is awaited now."""
 
 _Waits: TypeAlias = dict[ref[Callable[[], bool]], None]
 """For each wait, in order, the function that tries to borrow the lease for it.
@@ -48,6 +51,7 @@ async def wait_or_borrow(
     wait: Callable[[], Awaitable[T]],
     borrow: Callable[[], Any],
     give_back: Callable[[Any], None],
+    is_kept: Callable[[], bool],
 ) -> tuple[T | None, Any]:
     """Returns the result of `wait`, or else what `borrow` has returned after an `offer`.
 
@@ -56,15 +60,26 @@ async def wait_or_borrow(
         wait: Acquires the lock from its server. It is cancelled after a loan.
         borrow: Returns a kept lease, or None.
         give_back: Gets the borrowed lease if the wait has ended in another way meanwhile.
+        is_kept: Whether a transaction keeps the lease, and so may offer it later.
     """
     import asyncio
 
     loop = asyncio.get_running_loop()
     interruption = asyncio.timeout(None)
     borrowed: list[object] = []
+    retries: list[TimerHandle] = []
+
+    def retry() -> None:
+        retries.clear()
+        if (try_again := entry()) is not None:
+            try_again()
 
     def try_borrow() -> bool:
-        if borrowed or (lease := borrow()) is None:
+        if borrowed:
+            return False
+        if (lease := borrow()) is None:
+            if not retries and is_kept():
+                retries.append(loop.call_later(_RETRY_INTERVAL, retry))
             return False
         borrowed.append(lease)
         interruption.reschedule(loop.time())
@@ -83,6 +98,8 @@ async def wait_or_borrow(
             raise
         return None, borrowed.pop()
     finally:
+        for timer in retries:
+            timer.cancel()
         del by_lock[key][entry]
         if not by_lock[key]:
             del by_lock[key]

@@ -6,7 +6,6 @@ import functools
 import inspect
 import sys
 from collections.abc import Callable, Coroutine
-from contextlib import nullcontext
 from types import TracebackType
 from typing import (
     TYPE_CHECKING,
@@ -26,8 +25,6 @@ from fencelock._arguments._deferred import refuse_class, refuse_deferred_work
 from fencelock._arguments._options import Duration, optional_seconds, timeout_seconds
 from fencelock._arguments._templates import refuse_template
 from fencelock._process._no_gil import NO_GIL
-from fencelock._redis._connecting import check_before_first_acquire
-from fencelock._redis._probes import run_check_async
 from fencelock._scopes import _streams
 from fencelock._scopes._commits import CommitGuard
 from fencelock._scopes._entries import FrameInfo, find_with_frame
@@ -165,17 +162,14 @@ class Lock(LockBase[Lease]):
     async def _acquire(self, limit: float | None, caller_id: CallerId | None) -> Lease:
         """Implements `acquire`. With a `caller_id`, it also begins a scope for that caller."""
         if self._client._unchecked is not None:
-            await run_check_async(check_before_first_acquire(self._client), run_operation)
+            await self._client._unchecked.run_async(self._client, run_operation)
         if _streams.returned.get():
             _streams.make_way(self)
         if not _kept.finders:
             return await self._acquire_new(limit, caller_id)
-        transactions, is_lent = _kept.find_lenders(self), True
-        if not transactions or (lease := _kept.lend(transactions, self)) is None:
-            waiting = (
-                _kept.waiting(transactions, self, limit) if transactions else nullcontext(limit)
-            )
-            with waiting as limit_inside:
+        transactions, is_lent = _kept.find_open(), True
+        if (lease := _kept.lend(transactions, self)) is None:
+            with _kept.waiting(transactions, self, limit) as limit_inside:
                 wait = functools.partial(self._acquire_new, limit_inside, caller_id)
                 lease, is_lent = await _kept.wait_or_borrow(transactions, self, wait)
         if is_lent and caller_id is not None:
@@ -225,10 +219,10 @@ class Lock(LockBase[Lease]):
         """
         limit = optional_seconds(within, "within")
         if self._client._unchecked is not None:
-            await run_check_async(check_before_first_acquire(self._client), run_operation)
+            await self._client._unchecked.run_async(self._client, run_operation)
         if _streams.returned.get():
             _streams.make_way(self)
-        if _kept.finders and (lease := _kept.lend(_kept.find_lenders(self), self)) is not None:
+        if _kept.finders and (lease := _kept.lend(_kept.find_open(), self)) is not None:
             return lease
         native = await run_operation(self._native.begin_try_acquire, limit)
         return None if native is None else self._wrap_lease(native, None)
