@@ -220,11 +220,12 @@ internal class SpringTransaction private constructor(
         /** As [bound], with an open transaction for the hooks' writes in place of one that is over. */
         fun writable(): List<SpringTransaction> {
             val (over, open) = bound().partition { it.isOver }
-            if (over.isEmpty()) return open
-            val holder = finishedConnection() ?: return open
-            val known = stacks.get().find { it.holderOfHooks === holder }
-            if (known == null && postgresState(holder) == "IDLE") return open
-            return open + (known ?: beginForHooks(holder))
+            val ofHooks = stacks.get().filter { known ->
+                known.isOfHooks && activeHolders().any { it === known.holderOfHooks }
+            }
+            if (over.isEmpty() || ofHooks.isNotEmpty()) return open + ofHooks
+            val holder = finishedConnection()?.takeUnless { postgresState(it) == "IDLE" }
+            return open + listOfNotNull(holder?.let(::beginForHooks))
         }
 
         private fun beginForHooks(holder: Any) = SpringTransaction(null, null).also {

@@ -147,10 +147,12 @@ class ProgramsTest {
           public void afterCompletion(int outcome) {
             assertDoesNotThrow(() -> client.lock(name).acquire().close());
             held.add(!assertDoesNotThrow(() -> client.inspect(name)).getHolders().isEmpty());
-            transactions.executeWithoutResult(joined -> {
-              stage.sql().execute("UPDATE counter SET value = value");
-              assertDoesNotThrow(() -> client.lock(name).acquire().close());
-            });
+            for (int call = 0; call < 2; call++) {
+              transactions.executeWithoutResult(joined -> {
+                stage.sql().execute("UPDATE counter SET value = value");
+                assertDoesNotThrow(() -> client.lock(name).acquire().close());
+              });
+            }
             held.add(!assertDoesNotThrow(() -> client.inspect(name)).getHolders().isEmpty());
           }
         }));
