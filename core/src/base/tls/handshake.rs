@@ -6,8 +6,8 @@ use crate::base::error::{Error, ErrorKind};
 
 const NO_TLS: &str =
     "check that this is the server's TLS port (tls-port of Redis, secureClientPort of ZooKeeper)";
-const NOT_TRUSTED: &str =
-    "give the CA that signed the certificate as tls_ca; by default, the system's CAs are trusted";
+const NOT_TRUSTED: &str = "give the CA that signed the certificate as tls_ca, and let the server send any intermediate \
+     CAs; by default, the system's CAs are trusted";
 const NAME_MISMATCH_ADVICE: &str =
     "connect by a name in the certificate, or give such a name as tls_server_name";
 const VALIDITY_ADVICE: &str = "renew the server's certificate, or correct this host's clock";

@@ -226,8 +226,8 @@ fn explain(error: Error, chain: &[&Certificate], presented: &Presented<'_>) -> E
             _,
         ) => rejected(
             "a signature in its chain has an algorithm that fencelock lacks",
-            "sign with SHA-256 or stronger, by RSA, P-256, P-384 or Ed25519; RSA-PSS needs a salt \
-             as long as its hash",
+            "sign with SHA-256 or SHA-384, by RSA, P-256, P-384 or Ed25519; SHA-512 needs RSA, and \
+             RSA-PSS a salt as long as its hash",
         ),
         (Problem::Other(other), _) => match other.0.downcast_ref() {
             Some(webpki::Error::EndEntityUsedAsCa) => rejected(
