@@ -490,6 +490,17 @@ fn a_close_sends_a_release_that_waits_for_its_turn_once_the_grace_period_ends() 
 }
 
 #[test]
+fn a_close_warns_of_a_release_that_its_caller_still_awaits() {
+    let mut test = Test::new(LaneUser::Loop(LoopId(1)));
+    let lease = test.lease(LOOP);
+    test.start(Command::Release { lease, limit: None }, LOOP);
+    test.start(Command::Close(Duration::ZERO), Route::Background);
+    let is_warning =
+        |output: &Output| matches!(output, Output::Log(it) if it.warned_lock().is_some());
+    assert!(test.advance(1000).iter().any(is_warning));
+}
+
+#[test]
 fn a_holders_calls_pass_the_acquire_of_a_large_set_and_keep_their_own_order() {
     let mut test = Test::new(LaneUser::Loop(LoopId(1)));
     test.client.order.note_drop_in();

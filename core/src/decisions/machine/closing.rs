@@ -5,9 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::background_jobs::BackgroundJobs;
-use super::numbered::Numbered;
-use super::token_calls::{TokenCall, TokenCallId};
+use super::token_calls::TokenCall;
 use super::{Action, Machine};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, LossReason};
@@ -33,15 +31,6 @@ fn unreleased_warnings<'a>(mut locks: impl Iterator<Item = &'a Arc<str>>) -> Vec
         warnings.push(LogRecord::warning(format!("further leases not released at close: {more}")));
     }
     warnings
-}
-
-/// The locks whose release the server has not confirmed.
-fn unreleased<'a>(
-    jobs: &'a BackgroundJobs,
-    token_calls: &'a Numbered<TokenCallId, TokenCall>,
-) -> impl Iterator<Item = &'a Arc<str>> {
-    let by_token = token_calls.values().filter(|call| call.is_release());
-    jobs.unreleased().chain(by_token.map(|call| &call.name))
 }
 
 #[derive(Clone, Debug)]
@@ -123,17 +112,25 @@ impl Machine {
     /// How many releases of a close the server has not confirmed so far, or did not confirm in time.
     #[cfg(not(target_family = "wasm"))]
     pub(crate) fn unreleased_count(&self) -> usize {
-        let pending = unreleased(&self.background_jobs, &self.token_calls).count();
-        let pending = pending + self.count_awaited_releases();
+        let pending = self.unreleased().count();
         self.closing.as_ref().map_or(0, |closing| pending.max(*closing.unreleased_count))
     }
 
-    /// How many releases are in flight for callers, who learn of a failure themselves unless the process
-    /// ends first.
-    fn count_awaited_releases(&self) -> usize {
-        let in_background: BTreeSet<_> =
-            self.background_jobs.unreleased_leases().into_iter().collect();
-        self.leases.releasing().filter(|lease| !in_background.contains(lease)).count()
+    /// The locks whose release the server has not confirmed, whether or not a caller waits for that.
+    fn unreleased(&self) -> impl Iterator<Item = &Arc<str>> {
+        let in_background = BTreeSet::from_iter(self.background_jobs.unreleased_leases());
+        let awaited = self.leases.releasing().filter(move |(id, _)| !in_background.contains(id));
+        let by_token = self.token_calls.values().filter(|call| call.is_release());
+        let in_flight = awaited.map(|(_, name)| name).chain(by_token.map(|call| &call.name));
+        self.background_jobs.unreleased().chain(in_flight)
+    }
+
+    fn warn_of_unreleased(&mut self) {
+        let (count, warnings) = (self.unreleased().count(), unreleased_warnings(self.unreleased()));
+        self.log_records.extend(warnings);
+        if let Some(closing) = &mut self.closing {
+            *closing.unreleased_count = count;
+        }
     }
 
     fn end_waits(&mut self) {
@@ -158,10 +155,6 @@ impl Machine {
         let has_requests_in_flight = has_requests_in_flight || !self.actions.is_empty();
         let is_drained = self.closing.as_ref().is_some_and(Closing::is_in_grace_period)
             && !self.has_unreleased_locks();
-        let is_last_step = self.closing.as_ref().is_some_and(
-            |closing| matches!(closing.stage, CloseStage::Releasing { until, .. } if now >= until),
-        );
-        let awaited_releases = if is_last_step { self.count_awaited_releases() } else { 0 };
         let Some(closing) = &mut self.closing else { return false };
         match closing.stage {
             CloseStage::Grace { until } if now >= until || is_drained => {
@@ -178,9 +171,7 @@ impl Machine {
                 if now >= until || !(has_requests_in_flight || self.background_jobs.is_busy()) =>
             {
                 closing.stage = CloseStage::Disconnecting;
-                let unreleased = || unreleased(&self.background_jobs, &self.token_calls);
-                *closing.unreleased_count = unreleased().count() + awaited_releases;
-                self.log_records.extend(unreleased_warnings(unreleased()));
+                self.warn_of_unreleased();
                 for lease in self.background_jobs.unreleased_leases() {
                     self.end_release_wait(lease, Err(Error::closed()));
                 }
