@@ -8,8 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
-from sqlalchemy import Engine
-from sqlalchemy.orm import Session
+from sqlalchemy import Engine, select
+from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
 import fencelock
 import fencelock.aio
@@ -281,3 +281,147 @@ def test_a_wait_for_the_own_transaction_names_the_remedy(
         in_thread(work)
     assert "run a statement in its session before the acquire" in errors[0]
     assert balance(engine) == 2
+
+
+CHANGES: dict[str, Callable[[Session, Account], object]] = {
+    "attribute": lambda _session, account: setattr(account, "balance", 1),
+    "deletion": lambda session, account: session.delete(account),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+@pytest.mark.parametrize("worker", ["call", "task"])
+def test_a_change_of_a_loaded_object_keeps_the_lock_of_its_maker(
+    client: fencelock.Client, url: str, engine: Engine, worker: str, change: str
+) -> None:
+    async def main(locks: fencelock.aio.Client, session: Session) -> None:
+        def call() -> None:
+            with client.lock("a"):
+                CHANGES[change](session, account)
+
+        async def task() -> None:
+            async with locks.lock("a"):
+                CHANGES[change](session, account)
+
+        account = session.get_one(Account, 1)
+        await (asyncio.to_thread(call) if worker == "call" else asyncio.gather(task()))
+        assert is_taken(client)
+        session.commit()
+        assert not is_taken(client)
+
+    run(url, engine, main)
+
+
+@pytest.mark.parametrize("changes_first", [False, True])
+@pytest.mark.parametrize("source", ["the object", "another session"])
+def test_a_change_by_a_borrower_commits_unless_it_has_read_elsewhere(
+    url: str, engine: Engine, source: str, changes_first: bool
+) -> None:
+    async def main(locks: fencelock.aio.Client, session: Session) -> None:
+        async def work() -> None:
+            if changes_first:
+                account.balance += 0
+            async with locks.lock("a").acquire(0):
+                old = account.balance if source == "the object" else balance(engine)
+                account.balance = old + 1
+
+        await asyncio.gather(pay_async(locks, session))
+        account = session.get_one(Account, 1, populate_existing=True)
+        await asyncio.gather(work())
+        if source == "the object":
+            session.commit()
+        else:
+            with pytest.raises(fencelock.WouldDeadlockError, match="has read in another one"):
+                session.commit()
+
+    run(url, engine, main)
+    assert balance(engine) == (2 if source == "the object" else 0)
+
+
+async def acquire_in_helper(lock: fencelock.aio.Lock) -> fencelock.aio.Lease:
+    return await lock.acquire()
+
+
+@pytest.mark.parametrize("writer", ["parent", "child"])
+@pytest.mark.parametrize("acquire", [fencelock.aio.Lock.acquire, acquire_in_helper])
+def test_a_lease_that_a_task_returns_is_kept_for_its_parent(
+    client: fencelock.Client,
+    url: str,
+    engine: Engine,
+    acquire: Callable[[fencelock.aio.Lock], Awaitable[fencelock.aio.Lease]],
+    writer: str,
+) -> None:
+    async def main(locks: fencelock.aio.Client, session: Session) -> None:
+        async def write() -> None:
+            deposit(session)
+
+        (lease,) = await asyncio.gather(acquire(locks.lock("a")))
+        await (write() if writer == "parent" else asyncio.gather(write()))
+        await asyncio.shield(lease.release())
+        assert is_taken(client)
+        session.commit()
+        assert not is_taken(client)
+
+    run(url, engine, main)
+
+
+def test_a_returned_lease_is_not_kept_for_a_transaction_that_was_idle_under_it(
+    client: fencelock.Client, url: str, engine: Engine
+) -> None:
+    async def main(locks: fencelock.aio.Client, session: Session) -> None:
+        async def work() -> None:
+            (lease,) = await asyncio.gather(acquire_in_helper(locks.lock("a")))
+            await asyncio.shield(lease.release())
+
+        deposit(session)
+        await asyncio.gather(work())
+        assert not is_taken(client)
+
+    run(url, engine, main)
+
+
+def test_each_acquire_in_wait_for_belongs_to_its_caller(url: str, engine: Engine) -> None:
+    async def main(locks: fencelock.aio.Client, session: Session) -> None:
+        for _ in range(2):
+            lease = await asyncio.wait_for(locks.lock("a").acquire(0), HANG_LIMIT)
+            deposit(session)
+            await lease.release()
+        lease = await asyncio.wait_for(locks.lock("a").acquire(0), HANG_LIMIT)
+        deposit(session)
+        with Session(engine) as other, pytest.raises(fencelock.WouldDeadlockError):
+            other.connection().exec_driver_sql("UPDATE account SET balance = 0")
+        await lease.release()
+        session.commit()
+
+    run(url, engine, main)
+    assert balance(engine) == 3
+
+
+def test_a_threads_scoped_session_lends_its_lock_to_the_same_submitters_calls(
+    client: fencelock.Client, engine: Engine
+) -> None:
+    def work() -> None:
+        with client.lock("a").acquire(0):
+            sessions.scalars(select(Account)).one().balance += 1
+
+    sessions = scoped_session(sessionmaker(engine))
+    take = client.lock("a").try_acquire
+    leases: list[fencelock.Lease | None] = []
+    with ThreadPoolExecutor(1) as pool, ThreadPoolExecutor(1) as other:
+        pool.submit(work).result()
+        leases.append(other.submit(take).result())
+        in_thread(lambda: leases.append(pool.submit(take).result()))
+        pool.submit(work).result()
+        pool.submit(sessions.commit).result()
+    assert (leases, balance(engine), is_taken(client)) == ([None, None], 2, False)
+
+
+def test_a_session_that_a_call_returns_lends_no_lock_to_the_next_call(
+    client: fencelock.Client, engine: Engine
+) -> None:
+    def work() -> Session:
+        pay(client, session := Session(engine))
+        return session
+
+    with ThreadPoolExecutor(1) as pool, pool.submit(work).result():
+        assert pool.submit(client.lock("a").try_acquire).result() is None

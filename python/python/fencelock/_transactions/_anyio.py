@@ -16,12 +16,12 @@ from typing import Any, Final
 
 from anyio import to_thread
 
-from fencelock._transactions import _callers, _holds, _sqlalchemy
+from fencelock._transactions import _callers, _holds
 
 _VARIABLES: Final[tuple[ContextVar[Any], ...]] = (
     _callers.latest,
     _holds.holders,
-    _sqlalchemy.used_in_context,
+    _callers.used_in_context,
 )
 """What a step passes back to its task."""
 

@@ -53,11 +53,13 @@ class Caller:
     Attributes:
         in_threads: The transactions that other threads have used for this caller: those of its
             sessions, and those that its ended `PoolCall`s have left open.
+        created: The transactions of its sessions and connections.
     """
 
     def __init__(self, identity: Identity) -> None:
         self.identity = identity
         self.in_threads: WeakKeyDictionary[Transaction, None] = WeakKeyDictionary()
+        self.created: WeakKeyDictionary[Transaction, None] = WeakKeyDictionary()
 
     def done(self) -> bool:
         """Returns False, as the record of a thread is dropped with that thread's context."""
@@ -106,6 +108,15 @@ pool_thread = _PoolThread()
 latest: ContextVar[Caller | None] = ContextVar("fencelock.caller", default=None)
 """The record of the caller, or else that of a caller whose context it has inherited."""
 
+used_in_context: ContextVar[tuple[tuple[object, ref[Transaction]], ...]] = ContextVar(
+    "fencelock.sqlalchemy", default=()
+)
+"""The transactions that the current context has used, each with its caller.
+
+The context tells apart the requests that a pool's thread serves. The caller tells a task or thread
+from the one whose context it has inherited.
+"""
+
 
 def _find_open(table: WeakKeyDictionary[Transaction, None]) -> Iterator[Transaction]:
     # `keyrefs` makes a copy in one step, as another thread may add a transaction.
@@ -134,6 +145,17 @@ def note_use(transaction: Transaction) -> None:
         call.used[transaction] = None
     if (creator := transaction.creator) is not None and creator is not find_own():
         creator.in_threads[transaction] = None
+
+
+def find_inherited() -> list[Transaction]:
+    """Returns the open transactions of this context's last user and last creator of a session.
+
+    Each of the two is the caller, or the nearest one whose context the caller has inherited.
+    """
+    used, creator = used_in_context.get(), latest.get()
+    found = [one for user, weak in used if user == used[-1][0] and (one := weak())]
+    created = () if creator is None else _find_open(creator.created)
+    return [*(one for one in found if not one.has_ended), *created]
 
 
 def find_in_threads() -> list[Transaction]:

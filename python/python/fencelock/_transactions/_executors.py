@@ -14,7 +14,7 @@ from collections.abc import Callable
 from concurrent.futures.thread import ThreadPoolExecutor
 from typing import Any, Final
 
-from fencelock._transactions import _callers, _holds, _sqlalchemy
+from fencelock._transactions import _callers, _holds
 
 _original: Final[Any] = ThreadPoolExecutor.submit
 
@@ -26,14 +26,14 @@ def _submit(pool: ThreadPoolExecutor, fn: Callable[..., Any], /, *args: Any, **k
         # This subclass pickles its calls, which share no session with their submitter.
         return _original(pool, fn, *args, **kwargs)
     caller, holders = _callers.identify_caller(), _holds.holders.get()
-    around = [weak for user, weak in _sqlalchemy.used_in_context.get() if user == caller]
+    around = [weak for user, weak in _callers.used_in_context.get() if user == caller]
     call = _callers.PoolCall(around, (fn, *args, *kwargs.values()))
 
     def run(*args: Any, **kwargs: Any) -> Any:
         tokens: tuple[Any, ...] = (
             _callers.latest.set(None),
             _holds.holders.set(holders),
-            _sqlalchemy.used_in_context.set(()),
+            _callers.used_in_context.set(()),
         )
         _callers.pool_thread.call = call
         try:

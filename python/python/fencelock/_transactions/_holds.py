@@ -9,10 +9,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, TypeAlias
+from itertools import count
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from weakref import WeakKeyDictionary, WeakSet, ref
 
-from fencelock._transactions._callers import find_own, find_task, identify_caller, pool_thread
+from fencelock._transactions._callers import (
+    Identity,
+    find_inherited,
+    find_own,
+    find_task,
+    identify_caller,
+    pool_thread,
+)
 
 if TYPE_CHECKING:
     from fencelock._transactions._kept import Transaction
@@ -22,6 +30,9 @@ Owners: TypeAlias = "frozenset[ref[Transaction]]"
 
 is_enabled = False
 """Whether the hooks of SQLAlchemy are installed."""
+
+_clock: Final = count(1)
+"""Orders the beginnings of holds and the uses of transactions, across all callers."""
 
 
 class _Holder:
@@ -35,7 +46,7 @@ class _Holder:
         loans: The names of the lent leases that are in use, by their owners and their numbers.
     """
 
-    def __init__(self, caller: object) -> None:
+    def __init__(self, caller: Identity) -> None:
         self.caller = caller
         self.acquires = 0
         self.used: WeakKeyDictionary[Transaction, int] = WeakKeyDictionary()
@@ -53,6 +64,24 @@ def _find_holders() -> list[tuple[_Holder, int]]:
     return [(holder, number) for weak, number in holders.get() if (holder := weak()) is not None]
 
 
+Request: TypeAlias = tuple[_Holder, int]
+"""A holder, and the number of one of its acquires."""
+
+
+def begin_request() -> Request:
+    """Numbers an acquire of the caller, to which it and its later children report their uses."""
+    caller, around = identify_caller(), _find_holders()
+    holder = next((one for one, _ in around if one.caller == caller), None) or _Holder(caller)
+    holder.acquires += 1
+    _enter(holder, holder.acquires, around)
+    return holder, holder.acquires
+
+
+def _enter(holder: _Holder, number: int, around: list[Request]) -> None:
+    others = ((ref(one), last) for one, last in around if one is not holder)
+    holders.set((*others, (ref(holder), number)))
+
+
 class Hold:
     """The time from an acquire to its release. A `_Holder` lives as long as one of its holds.
 
@@ -62,20 +91,45 @@ class Hold:
         lender: The transaction that has lent the lease although the holder had not used it yet.
     """
 
-    __slots__ = ("_holder", "_number", "call", "lender", "owners")
+    __slots__ = ("_began", "_holder", "_name", "_number", "call", "lender", "owners")
 
     def __init__(self, name: str, owners: Owners = frozenset()) -> None:
         """Begins a hold of the caller. Only a lent lease has `owners`."""
-        caller, around = identify_caller(), _find_holders()
-        holder = next((one for one, _ in around if one.caller == caller), None) or _Holder(caller)
-        holder.acquires += 1
-        self._holder, self._number, self.owners = holder, holder.acquires, owners
+        self._name = name
+        self._began = next(_clock)
+        self.owners = owners
         self.call = pool_thread.call
         self.lender: ref[Transaction] | None = None
-        others = ((ref(one), number) for one, number in around if one is not holder)
-        holders.set((*others, (ref(holder), self._number)))
-        if owners:
-            holder.loans.setdefault(owners, {})[self._number] = name
+        self._attach(begin_request())
+
+    def _attach(self, request: Request) -> None:
+        self._holder, self._number = request
+        if self.owners:
+            self._holder.loans.setdefault(self.owners, {})[self._number] = self._name
+
+    def pass_to(self, request: Request) -> None:
+        """Gives the hold to the caller of `acquire`, if another task has run that coroutine."""
+        if request[0] is not self._holder:
+            self.end()
+            self._attach(request)
+            _enter(*request, _find_holders())
+
+    def find_used_by_successor(self) -> list[Transaction]:
+        """Returns the transactions that were used under a lease whose acquirer has ended.
+
+        That task or pool's call has passed the lease on, to a caller that doesn't report to this
+        hold. The release runs in that caller's context, or in a copy of it.
+        """
+        if not self._has_acquirer_ended():
+            return []
+        return [one for one in find_inherited() if one.last_use > self._began]
+
+    def _has_acquirer_ended(self) -> bool:
+        caller = self._holder.caller
+        if (task := caller[2]) is not None and task() is None:
+            return True
+        acquirer = find_task(caller) or self.call
+        return acquirer is not None and acquirer.done()
 
     def find_used(self) -> list[Transaction]:
         """Returns the open transactions that the holder or its children have used in this hold."""
@@ -85,6 +139,10 @@ class Hold:
         found = (one for one in alive if not one.has_ended and used[one] >= self._number)
         tasks = self._holder.tasks
         return [one for one in found if all(task.done() for task in tasks.get(one, ()))]
+
+    def is_around_caller(self) -> bool:
+        """Whether the caller is the holder, or a child that was started in this hold."""
+        return any(one is self._holder and last >= self._number for one, last in _find_holders())
 
     def has_used(self, transaction: Transaction) -> bool:
         """Whether the holder or a child, also one that still runs, has used this transaction."""
@@ -100,6 +158,7 @@ class Hold:
 
 def note_use(transaction: Transaction) -> None:
     """Tells the holds around the caller that it uses a transaction."""
+    transaction.last_use = next(_clock)
     for holder, number in _find_holders():
         if holder.used.get(transaction, 0) < number:
             holder.used[transaction] = number

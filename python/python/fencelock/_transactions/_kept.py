@@ -92,7 +92,9 @@ class Transaction:
         unproven_loans: The leases that callers have borrowed without having used this transaction,
             by the ids of their native leases, each with its name and, once that has begun, its
             hold. The commit fails unless the borrower uses the transaction in that hold.
-        misused_lock: The name of such a lease, if its hold has ended without that use.
+        misused_lock: The name of such a lease, if its hold has ended without that use, or if its
+            borrower has read the same database in another transaction.
+        last_use: With SQLAlchemy, the `_holds._clock` of its last use by any caller.
     """
 
     def __init__(self) -> None:
@@ -105,10 +107,19 @@ class Transaction:
         self.is_committing = False
         self.unproven_loans: dict[int, tuple[str, _holds.Hold | None]] = {}
         self.misused_lock: str | None = None
+        self.last_use = 0
 
     def find_owner(self) -> object:
         """With SQLAlchemy, returns the session or connection."""
         return None
+
+    def is_in_threads_session(self) -> bool:
+        """Whether this is the transaction of the calling thread's `scoped_session`."""
+        return False
+
+    def find_counting(self) -> Iterator[Transaction]:
+        """Yields the transactions that keep the locks of this one's users."""
+        raise NotImplementedError
 
     def join(self) -> list[Transaction]:
         """Makes the caller a user of this transaction, and returns those that count for it."""
@@ -134,8 +145,9 @@ class Transaction:
         if (name := next(unused, self.misused_lock)) is not None:
             raise WouldDeadlockError(
                 f"lock {name!r}: another task or thread has shared it with this transaction "
-                "without using its session, and so may have missed its changes; commit before you "
-                "await or submit that work, or let it run a statement in this session",
+                "without using its session, or has read in another one, and so may have missed its "
+                "changes; commit before you await or submit that work, or let it use only this "
+                "session under the lock",
                 lock=name,
             )
         if self.has_releases:
@@ -196,7 +208,10 @@ def _join_used(lease: LeaseBase) -> list[Transaction]:
     if (call := _callers.pool_thread.call) is not None and call is not hold.call:
         # The call releases a lease that it has not acquired, and so does that for its submitter.
         used += call.find_submitters_transactions()
-    return [transaction for one in used for transaction in one.join()]
+    joined = [transaction for one in used for transaction in one.join()]
+    # The caller may only have inherited these, so it must not become their user.
+    inherited = (each for one in hold.find_used_by_successor() for each in one.find_counting())
+    return [*joined, *inherited]
 
 
 def _find_lender(lease: LeaseBase) -> Transaction | None:
@@ -220,7 +235,7 @@ def _end_hold(lease: LeaseBase) -> None:
         del lender.unproven_loans[id(lease._native)]
     lease._hold = None
     hold.end()
-    for transaction in hold.find_used() if hold.owners else ():
+    for transaction in (*hold.find_used(), *hold.find_used_by_successor()) if hold.owners else ():
         transaction.note_loan(lease.name, hold.owners)
 
 

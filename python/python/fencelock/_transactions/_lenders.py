@@ -1,8 +1,9 @@
 """Finds the transactions of SQLAlchemy that can lend a lease to a caller that has not used them.
 
 An acquire comes before the work, so it can't tell which session that work will use. A caller is
-offered a kept lease only if it was given the session, or if the transaction waits for this caller.
-Any other caller waits for the commit. `_holds` fails the commit if the borrower works elsewhere.
+offered a kept lease only if it was given the session, if it goes on with a batch in its thread's
+`scoped_session`, or if the transaction waits for this caller. Any other caller waits for the
+commit. `_holds` fails the commit if the borrower works elsewhere.
 """
 
 # ruff: noqa: ANN401
@@ -108,8 +109,19 @@ class Borrower:
         given = set() if self._call is None else set(map(id, _unwrap(self._call.given)))
         for transaction in keepers:
             owner = transaction.find_owner()
-            if (owner is not None and id(owner) in given) or self._is_awaited(transaction, key):
+            if (
+                (owner is not None and id(owner) in given)
+                or self._is_in_batch(transaction, key)
+                or self._is_awaited(transaction, key)
+            ):
                 yield transaction
+
+    def _is_in_batch(self, transaction: Transaction, key: LockKey) -> bool:
+        """Whether an earlier call of this submitter has left the lock in this thread's session."""
+        if self._call is None or not transaction.is_in_threads_session():
+            return False
+        submitter = _task_or_record(self._call.submitter)
+        return any(weak() is submitter for weak in _heirs[transaction][key])
 
     def _is_awaited(self, transaction: Transaction, key: LockKey) -> bool:
         """Whether the lock's heir is this caller, or awaits it."""

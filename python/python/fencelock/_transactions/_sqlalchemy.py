@@ -13,7 +13,6 @@ import functools
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing
-from contextvars import ContextVar
 from typing import Any, Final
 from weakref import WeakKeyDictionary, ref
 
@@ -24,6 +23,7 @@ from sqlalchemy.util import await_only
 from fencelock._process import _greenlets
 from fencelock._scopes._commits import before_commit, note_transaction
 from fencelock._transactions import _callers, _holds
+from fencelock._transactions._callers import used_in_context
 from fencelock._transactions._kept import PendingJob, Transaction, Wait, finders
 from fencelock._transactions._statements import has_failed, is_write
 from fencelock.errors import WouldDeadlockError
@@ -40,15 +40,6 @@ by_root: WeakKeyDictionary[object, AlchemyTransaction] = WeakKeyDictionary()
 A connection that a session has opened shares the session's record.
 """
 
-used_in_context: ContextVar[tuple[tuple[object, ref[AlchemyTransaction]], ...]] = ContextVar(
-    "fencelock.sqlalchemy", default=()
-)
-"""The transactions that the current context has used, each with its caller.
-
-The context tells apart the requests that a pool's thread serves. The caller tells a task or thread
-from the one whose context it has inherited.
-"""
-
 
 class AlchemyTransaction(Transaction):
     """The outermost transaction of a connection. A subclass stands for that of a session.
@@ -60,31 +51,34 @@ class AlchemyTransaction(Transaction):
             which may outlast it.
         foreign_lock: A lock under which this transaction has made a change, while another one on
             the same database kept it. The change may rest on old data, so it must not commit.
+        changers: The callers whose first use was a change of an object, each with its pool's call.
     """
 
     def __init__(self, root: Any, owner: object) -> None:
         """`owner` is the connection or session of `root`."""
         super().__init__()
         self.creator = getattr(owner, CREATOR, None)
+        if self.creator is not None:
+            self.creator.created[self] = None
         self._owner = ref(owner)
         self.root = ref(root)
         self.has_write = False
         self.sessions: list[AlchemyTransaction] = []
         self.joined: list[AlchemyTransaction] = []
         self.foreign_lock: str | None = None
+        self.changers: set[tuple[_callers.Identity, _callers.PoolCall | None]] = set()
         self._read_beside: set[_holds.Owners] = set()
         self._jobs: list[tuple[PendingJob, list[object]]] = []
 
     def find_owner(self) -> object:
         return self._owner()
 
-    def find_counting(self) -> Iterator[AlchemyTransaction]:
-        """Yields the transactions that keep the locks of this one's users."""
+    def find_counting(self) -> Iterator[Transaction]:
         if self.has_write:
             yield self
 
     def join(self) -> list[Transaction]:
-        counting: list[Transaction] = list(self.find_counting())
+        counting = list(self.find_counting())
         if counting:
             note_use(self)
         return counting
@@ -112,6 +106,16 @@ class AlchemyTransaction(Transaction):
     def note_read_beside(self, owners: _holds.Owners) -> None:
         """Makes this transaction stay a rival after the owners' commit, as it has read old data."""
         self._read_beside.add(owners)
+
+    def note_rival_read(self, name: str) -> None:
+        """Fails the commit if the caller has shown no other sign of working in this transaction.
+
+        The caller has borrowed the lock `name`, and reads where it can't see this one's writes.
+        """
+        holds = (hold for _, hold in self.unproven_loans.copy().values() if hold is not None)
+        is_changer = (_callers.identify_caller(), _callers.pool_thread.call) in self.changers
+        if is_changer or any(hold.is_around_caller() for hold in holds):
+            self.misused_lock = name
 
     def note_loan(self, name: str, owners: _holds.Owners) -> None:
         if any(self.find_counting()) and self.is_rival(owners):
@@ -165,7 +169,7 @@ def _is_open(transaction: Transaction | None) -> bool:
     return transaction is not None and not transaction.has_ended
 
 
-def note_use(transaction: AlchemyTransaction) -> None:
+def note_use(transaction: Transaction) -> None:
     """Records that the caller is inside a transaction."""
     _holds.note_use(transaction)
     _callers.note_use(transaction)
@@ -174,8 +178,19 @@ def note_use(transaction: AlchemyTransaction) -> None:
         used_in_context.set((*(old for old in used if _is_open(old[1]())), entry))
 
 
-def _find_open() -> list[AlchemyTransaction]:
-    found: dict[AlchemyTransaction, None] = {}
+def note_change(transaction: AlchemyTransaction) -> None:
+    """Like `note_use`, for a caller that changes an object, maybe without knowing its session."""
+    caller = _callers.identify_caller()
+    if (caller, ref(transaction)) in used_in_context.get():
+        # This runs for each assignment to an attribute, so it skips what the first use has noted.
+        _holds.note_use(transaction)
+    else:
+        transaction.changers.add((caller, _callers.pool_thread.call))
+        note_use(transaction)
+
+
+def _find_open() -> list[Transaction]:
+    found: dict[Transaction, None] = {}
     for user, weak in used_in_context.get():
         if (
             (used := weak()) is not None
@@ -231,6 +246,9 @@ def _note_statement(connection: Connection, _cursor: object, sql: str, *_details
             if is_write(sql):
                 raise _foreign_lock_error(name)
             transaction.note_read_beside(owners)
+            for weak in owners:
+                if isinstance(lender := weak(), AlchemyTransaction):
+                    lender.note_rival_read(name)
     for one in (transaction, *transaction.sessions):
         if one.foreign_lock is not None and is_write(sql):
             raise _foreign_lock_error(one.foreign_lock)

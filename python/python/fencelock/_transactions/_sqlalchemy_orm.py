@@ -3,32 +3,43 @@
 from __future__ import annotations
 
 import functools
+import threading
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any
+from typing import Any, Final
 from weakref import ref
 
 from sqlalchemy import event, inspect
 from sqlalchemy.engine import Connection, Engine
 from sqlalchemy.exc import UnboundExecutionError
 from sqlalchemy.orm.session import Session, SessionTransaction, _sessions
+from sqlalchemy.orm.state import InstanceState
+from sqlalchemy.util import ThreadLocalRegistry
 
 from fencelock._transactions import _callers
+from fencelock._transactions._kept import Transaction
 from fencelock._transactions._sqlalchemy import (
     CREATOR,
     AlchemyTransaction,
     by_root,
     can_count,
+    note_change,
     note_use,
     transaction_of,
     wait,
 )
 
+_THREAD: Final = "_fencelock_thread"
+"""The attribute of a session that has the thread for which a `scoped_session` keeps it."""
+
 
 class _SessionTransaction(AlchemyTransaction):
     """The outermost transaction of a session, which also counts after a pending change."""
 
-    def find_counting(self) -> Iterator[AlchemyTransaction]:
+    def is_in_threads_session(self) -> bool:
+        return getattr(self.find_owner(), _THREAD, None) is threading.current_thread()
+
+    def find_counting(self) -> Iterator[Transaction]:
         if (root := self.root()) is None:
             return
         session = root.session
@@ -81,10 +92,14 @@ def _transaction_of(session: Session) -> _SessionTransaction | None:
 
 
 @event.listens_for(Session, "after_transaction_create")
-@event.listens_for(Session, "before_attach")
 def _note_use(session: Session, *_details: object) -> None:
     if (transaction := _transaction_of(session)) is not None:
         note_use(transaction)
+
+
+def _note_change(session: Session) -> None:
+    if (transaction := _transaction_of(session)) is not None:
+        note_change(transaction)
 
 
 @event.listens_for(Session, "after_begin")
@@ -156,6 +171,45 @@ def _note_lookups() -> None:
     Session.get = note_lookup  # type: ignore[method-assign,assignment]
 
 
+def _note_changes() -> None:
+    """Wraps the two methods that each pending change passes.
+
+    `before_attach` misses the deletion of a loaded object. Events of attributes would need a
+    listener for each attribute of each model.
+    """
+    modify, attach = InstanceState._modified_event, Session._before_attach
+
+    @functools.wraps(modify)
+    def note_modify(state: InstanceState[Any], *args: Any, **kwargs: Any) -> None:  # noqa: ANN401
+        modify(state, *args, **kwargs)
+        if state.session_id and (session := _sessions.get(state.session_id)) is not None:
+            _note_change(session)
+
+    @functools.wraps(attach)
+    def note_attach(session: Session, *args: Any, **kwargs: Any) -> bool:  # noqa: ANN401
+        if is_new := attach(session, *args, **kwargs):
+            _note_use(session)
+        else:
+            _note_change(session)
+        return is_new
+
+    InstanceState._modified_event = note_modify  # type: ignore[method-assign,assignment]
+    Session._before_attach = note_attach  # type: ignore[method-assign,assignment]
+
+
+def _note_threads() -> None:
+    """Wraps the registry in which a `scoped_session` keeps one session for each thread."""
+    find = ThreadLocalRegistry.__call__
+
+    @functools.wraps(find)
+    def note_thread(registry: ThreadLocalRegistry[Any]) -> object:
+        if isinstance(found := find(registry), Session):
+            setattr(found, _THREAD, threading.current_thread())
+        return found
+
+    ThreadLocalRegistry.__call__ = note_thread  # type: ignore[method-assign,assignment]
+
+
 def _adopt_open_transactions() -> None:
     """Serves a program that imports fencelock inside a transaction, whose writes nobody saw."""
     for session in list(_sessions.values()):
@@ -168,4 +222,6 @@ def _adopt_open_transactions() -> None:
 
 _note_creators()
 _note_lookups()
+_note_changes()
+_note_threads()
 _adopt_open_transactions()

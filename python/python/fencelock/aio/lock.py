@@ -35,7 +35,7 @@ from fencelock._scopes._tracking import (
     current_caller,
     this_thread,
 )
-from fencelock._transactions import _kept
+from fencelock._transactions import _holds, _kept
 from fencelock.aio import _unbounded
 from fencelock.aio._entering import Entering
 from fencelock.aio._port import current_task, run_operation
@@ -153,7 +153,17 @@ class Lock(LockBase[Lease]):
         """
         if refused:
             _hints.reject_keywords("acquire()", self._name, refused, _hints.LOCK_ACQUIRE)
-        return Entering(self._acquire(None if timeout is None else timeout_seconds(timeout), None))
+        limit = None if timeout is None else timeout_seconds(timeout)
+        if _holds.is_enabled:
+            return Entering(self._acquire_for(_holds.begin_request(), limit))
+        return Entering(self._acquire(limit, None))
+
+    async def _acquire_for(self, request: _holds.Request, limit: float | None) -> Lease:
+        """Acquires for the caller of `acquire`, also in a task that `wait_for` or `gather` made."""
+        lease = await self._acquire(limit, None)
+        if lease._hold is not None:
+            lease._hold.pass_to(request)
+        return lease
 
     # The fast path of `async with`, which avoids creating a coroutine. `_spans` disables it, so
     # that every acquire passes through `_acquire`.
