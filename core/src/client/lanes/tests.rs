@@ -506,9 +506,9 @@ fn a_holders_calls_pass_the_acquire_of_a_large_set_and_keep_their_own_order() {
     test.client.order.note_drop_in();
     // The set is larger than the backend's largest request.
     let lock = |name: char| Lock::single(name.to_string().into(), LockOptions::default());
-    let set = lock('a').and(('b'..='z').map(lock).map(Arc::new).collect(), (0..26).collect());
+    let all = lock('a').and(('b'..='z').map(lock).map(Arc::new).collect(), (0..26).collect());
     let params = AcquireParams::new(WaitLimit::Once(Duration::MAX), true, test.now);
-    test.start(Command::Acquire(&Arc::new(set), params), LOOP);
+    test.start(Command::Acquire(&Arc::new(all), params), LOOP);
     try_each(&mut test, &["a"]);
     renew_by_token(&mut test);
     release_by_token(&mut test);

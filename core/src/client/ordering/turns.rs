@@ -45,12 +45,15 @@ pub(in crate::client) struct Turns {
     by_token_set: Numbered<CallId, Vec<RequestId>>,
     /// The latest turn on each lock, for each route and track. Callers with the same route share their
     /// turns.
-    latest: Unhashed<FxHashMap<(Route, Track, Arc<str>), RequestId>>,
+    latest: Unhashed<FxHashMap<Line, RequestId>>,
     /// The deadlines of the requests that wait for their turn.
     deadlines: BTreeSet<(Moment, RequestId)>,
     /// The turns that may have come, as one ahead of them has changed.
     to_check: VecDeque<RequestId>,
 }
+
+/// Identifies the turns that follow each other on one lock.
+type Line = (Route, Track, Arc<str>);
 
 /// The place of a call among those on its locks.
 #[derive(Debug)]
