@@ -182,7 +182,8 @@ pub(super) fn ancestors() -> impl Iterator<Item = i32> {
     std::iter::successors(parent(&getpid().as_raw_pid()), parent)
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use std::process::{Command, Stdio};
 
