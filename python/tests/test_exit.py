@@ -155,7 +155,11 @@ def test_answer_that_comes_during_the_exit_aborts_nothing(tmp_path: Path, name: 
     try:
         late = Program(path, server.url, name, str(server.process.pid))
         late.expect("ready")
-        assert late.end() == (0, "the end\n")
+        status, output = late.end()
+        *warnings, last = output.splitlines()
+        assert (status, last) == (0, "the end")
+        unreleased = "a lease could not be released at close, and ends at its TTL"
+        assert sorted(warnings) == [f"{unreleased} (lock='{name}-{number}')" for number in range(4)]
     finally:
         server.stop()
 

@@ -21,7 +21,7 @@ use super::store::Execution;
 use super::task::{self, Connections};
 use crate::base::Boxed;
 use crate::base::clock::Moment;
-use crate::base::error::Result;
+use crate::base::error::{ErrorKind, Result};
 use crate::base::ids::{CallId, Id};
 use crate::base::label::default_label;
 use crate::base::log;
@@ -294,7 +294,11 @@ impl Session {
                     slot.lease.store(lease.0, Ordering::Relaxed);
                 }
                 let outcome = outcome.and_then(|outcome| self.with_handle(outcome, &state.client));
-                if let Some(logs) = slot.as_ref().and_then(|slot| slot.logs.as_ref()) {
+                // A close's warnings are not this caller's, whose thread may not outlive the close.
+                let is_closed = matches!(&outcome, Err(error) if error.kind() == ErrorKind::Closed);
+                if let Some(logs) = slot.as_ref().and_then(|slot| slot.logs.as_ref())
+                    && !is_closed
+                {
                     deferred.move_last_logs(logs);
                 }
                 deferred.push(Work::End(slot, outcome));
