@@ -25,7 +25,7 @@ const MAX_INSPECTIONS_WITH_BACKLOG: usize = Sizes::DEFAULT.min / 2;
 impl Client {
     pub(super) fn begin_listing(&mut self, call: CallId, listing: Listing) -> Result<()> {
         let timeout = self.settings.response_timeout.saturating_mul(NAMES_TIMEOUTS);
-        self.query(call, Query::for_listing(Request::Names, timeout))?;
+        self.query(call, Query::for_listing(listing.request_names(), timeout))?;
         self.listings.insert(call, listing);
         Ok(())
     }

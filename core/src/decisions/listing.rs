@@ -1,7 +1,8 @@
 //! Decides which locks a listing inspects, and which it returns.
 //!
 //! A backend only knows the names that may be in use. A listing inspects the wanted ones in their
-//! order, until it has found enough locks. No server sees the pattern, so nothing needs escaping.
+//! order, until it has found enough locks. A backend may use the pattern to leave names out, but
+//! only the comparison here decides.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use super::done_markers::MARKER_SUFFIX;
 use crate::base::error::{Error, Result};
 use crate::protocol::redis::errors::is_wrong_type_error;
-use crate::protocol::{Inspection, Request, Response, why};
+use crate::protocol::{Inspection, NameFilter, Request, Response, why};
 
 /// How many locks one [`Request::InspectAll`] names.
 const BATCH_SIZE: usize = 64;
@@ -85,6 +86,18 @@ impl Listing {
             found: Vec::new(),
             unanswered: 1,
         }
+    }
+
+    /// Returns the listing's first request.
+    pub(crate) fn request_names(&self) -> Request {
+        Request::Names(match &self.selection {
+            Selection::Pattern(pattern) => Arc::new(NameFilter {
+                pattern: pattern.clone(),
+                skipped_suffix: (!pattern.ends_with(MARKER_SUFFIX)).then_some(MARKER_SUFFIX),
+            }),
+            #[cfg(not(target_family = "wasm"))]
+            Selection::LocksAndJobs => NameFilter::all(),
+        })
     }
 
     /// Handles the response to one of its requests. An error ends the listing, as a part of the

@@ -263,7 +263,7 @@ impl StoreClient {
                 Response::Inspection(Inspection::new(name.to_string(), Vec::new(), 0))
             }
             Request::Waiters { .. } if is_missing() => Response::Waiters(Vec::new()),
-            Request::Names if is_missing() => Response::Names(Vec::new()),
+            Request::Names(_) if is_missing() => Response::Names(Vec::new()),
             _ => return None,
         })
     }

@@ -35,7 +35,7 @@ pub(crate) mod withdrawal;
 #[cfg(any(feature = "zookeeper", not(target_family = "wasm")))]
 pub(crate) mod zookeeper;
 
-pub(crate) use self::request::{Request, Response, release_outcome, why};
+pub(crate) use self::request::{NameFilter, Request, Response, release_outcome, why};
 pub(crate) use self::restorable::Restorable;
 pub use self::seam::{Address, Handshake};
 pub(crate) use self::seam::{

@@ -10,6 +10,24 @@ use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::expiry::Expiry;
 
+/// The names that a listing wants. A backend may return others, too.
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
+pub(crate) struct NameFilter {
+    /// A pattern with the wildcards `*` and `?`, for a name without the client's prefix.
+    pub(crate) pattern: Box<str>,
+    /// Names with this suffix are not wanted.
+    pub(crate) skipped_suffix: Option<&'static str>,
+}
+
+impl NameFilter {
+    /// The filter that wants every name.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn all() -> Arc<Self> {
+        Arc::new(Self { pattern: "*".into(), skipped_suffix: None })
+    }
+}
+
 /// A request to the server that has the locks.
 ///
 /// A request without a response by its deadline fails with `Unavailable`. If that error is
@@ -61,7 +79,7 @@ pub(crate) enum Request {
     /// Returns the first waiters of a lock, in the order of its queue.
     Waiters { name: Arc<str> },
     /// Returns the names, with the client's prefix, of the locks that may be held or waited for.
-    Names,
+    Names(Arc<NameFilter>),
     /// Returns the name of each server, and its human-readable report about itself.
     Info,
     /// Ends whatever holds the lock. Never retried, as that could end the next holder's lease.
@@ -157,7 +175,7 @@ impl Request {
             | Self::ReleaseHolder { name, .. } => Some(name),
             Self::Expire(request) => Some(&request.name),
             Self::ExpireAll { requests } => requests.first().map(|request| &request.name),
-            Self::Connect | Self::InspectAll { .. } | Self::Names | Self::Info | Self::Drain => {
+            Self::Connect | Self::InspectAll { .. } | Self::Names(_) | Self::Info | Self::Drain => {
                 None
             }
         }

@@ -38,6 +38,8 @@ pub(super) struct Session {
     is_in_transaction: bool,
     /// Whether a statement has failed, so that all input up to the next sync is skipped.
     has_failed: bool,
+    /// Whether the last call has left its wait for the disk to a flush.
+    has_deferred: bool,
     pub(super) running: Option<Running>,
 }
 
@@ -176,7 +178,7 @@ impl Session {
                     &age,
                 ])]
             }
-            Statement::SchemaVersion => vec![[row(&["6", "1"]), vec![None]].concat()],
+            Statement::SchemaVersion => vec![[row(&["7", "1"]), vec![None]].concat()],
             Statement::NameSession => vec![row(&["fencelock"])],
             Statement::SetChannel => {
                 self.channel = value;
@@ -201,6 +203,7 @@ impl Session {
                 };
                 server.sessions.values().find(is_slow).map(|_| row(&["1"])).into_iter().collect()
             }
+            Statement::Defer => self.has_deferred.then(Row::new).into_iter().collect(),
             Statement::Function(function) => panic!("{function} is called by a simple query"),
         };
         self.output.rows(&rows);
@@ -253,9 +256,21 @@ impl Session {
         Ok(false)
     }
 
+    /// Whether the next statement is `defer()`. A call commits before that runs, so it looks ahead.
+    fn is_defer_next(&self) -> bool {
+        match self.input.front() {
+            Some(Request::Parse { sql, .. }) => Statement::parse(sql) == Statement::Defer,
+            Some(Request::Bind { statement, .. }) => {
+                self.statements.get(statement) == Some(&Statement::Defer)
+            }
+            _ => false,
+        }
+    }
+
     fn commit(&mut self, server: &mut Server, commit: &Commit, now: Duration) {
         server.wal.append(now, &server.database.tables);
-        if commit.is_durable {
+        self.has_deferred = commit.can_be_deferred && self.is_defer_next();
+        if commit.is_durable && !self.has_deferred {
             server.wal.flush(now);
         }
         let sender = self.pid;

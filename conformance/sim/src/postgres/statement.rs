@@ -16,15 +16,19 @@ pub(super) enum Statement {
     AdvisoryLock,
     EndSession,
     FindSlowCall,
+    /// Follows a call in its transaction.
+    Defer,
     /// A call of a function of the schema.
     Function(Rc<str>),
 }
 
 /// How each statement begins, apart from the calls of functions.
-const BEGINNINGS: [(&str, Statement); 16] = [
+const BEGINNINGS: [(&str, Statement); 18] = [
     ("SET transaction_isolation = 'read committed'", Statement::Ignored("SET")),
+    ("SET default_transaction_isolation = 'read committed'", Statement::Ignored("SET")),
+    ("SELECT WHERE fencelock.defer()", Statement::Defer),
     ("SET LOCAL statement_timeout = 0", Statement::Ignored("SET")),
-    ("SELECT WHERE set_config('statement_timeout', '0', true)", Statement::Ignored("SELECT 0")),
+    ("SELECT WHERE set_config('statement_timeout', '0', $1)", Statement::Ignored("SELECT 0")),
     ("SET LOCAL jit = off", Statement::Ignored("SET")),
     ("SELECT WHERE set_config('jit', 'off', $1)", Statement::Ignored("SELECT 0")),
     ("BEGIN", Statement::Ignored("BEGIN")),
@@ -40,10 +44,9 @@ const BEGINNINGS: [(&str, Statement); 16] = [
     ("SELECT 1 FROM pg_catalog.pg_stat_activity ", Statement::FindSlowCall),
 ];
 
-/// The words that identify each statement for a set, and the name of its file.
-const SETS: [(&str, &str); 4] = [
-    ("WITH RECURSIVE walk ", "acquire_set"),
-    ("WITH RECURSIVE released ", "release_set"),
+/// The words that identify each statement for a set, and the name of its function or file.
+const SETS: [(&str, &str); 3] = [
+    ("SELECT fencelock.acquire_set(", "acquire_set"),
     ("WITH RECURSIVE reclaimed ", "reclaim_set"),
     ("WITH held AS ", "extend_set"),
 ];

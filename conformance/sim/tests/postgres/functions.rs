@@ -21,8 +21,12 @@ const NAMES: [&str; 2] = ["a", "b"];
 const SET_NAMES: [&str; 5] = ["0", "1", "a", "b", "c"];
 /// The statements that clients send for sets.
 const SETS: [(&str, &str); 4] = [
-    ("acquire_set", include_str!("../../../../core/src/protocol/postgres/sql/acquire_set.sql")),
-    ("release_set", include_str!("../../../../core/src/protocol/postgres/sql/release_set.sql")),
+    (
+        "acquire_set",
+        "SELECT fencelock.acquire_set($1, $2, $3, $4, $5, $6, $7), \
+        (SELECT due - fencelock.clock() NOT BETWEEN 0 AND 3600000000 FROM fencelock.tidying)",
+    ),
+    ("release_set", "SELECT fencelock.release_set($1, $2, $3)"),
     ("reclaim_set", include_str!("../../../../core/src/protocol/postgres/sql/reclaim_set.sql")),
     ("extend_set", include_str!("../../../../core/src/protocol/postgres/sql/extend_set.sql")),
 ];
@@ -98,7 +102,9 @@ fn exchange(connection: &mut Connection, message: &[u8]) -> Result<Commit, Strin
             }
             Message::Error(refusal) => error = Some(refusal.code),
             Message::Ready => {
-                return error.map_or(Ok(Commit { rows, notifications, is_durable: false }), Err);
+                let commit =
+                    Commit { rows, notifications, is_durable: false, can_be_deferred: false };
+                return error.map_or(Ok(commit), Err);
             }
             _ => {}
         }
@@ -123,7 +129,7 @@ impl Pair {
             query(&mut connection, listen).expect("the session listens");
             for (name, sql) in SETS {
                 let sql = sql.replace("'500ms'", "'5ms'").replace("'200ms'", "'5ms'");
-                let prepare = format!("PREPARE {name} AS {}", sql.replace("< 50 ", "< 1 "));
+                let prepare = format!("PREPARE {name} AS {sql}");
                 query(&mut connection, &prepare).expect("the statement is valid");
             }
             connection
@@ -239,7 +245,8 @@ impl Pair {
                 // Without a new waiter, few releases would hand their lock on.
                 if self.rng.one_in(2) {
                     let token = format!("fl1-{:022}", self.rng.bits());
-                    let waiter = Claim { token, ttl: 600, fence: 0, ticket: 0, ..claims[0] };
+                    let ttl = self.rng.pick(&[600, 35_000]);
+                    let waiter = Claim { token, ttl, fence: 0, ticket: 0, ..claims[0] };
                     self.acquire(0, &waiter);
                     self.claims.push(waiter);
                 }
@@ -320,12 +327,17 @@ impl Pair {
                 }
             }
             for name in SET_NAMES {
-                let token = format!("fl1-{:022}", self.rng.bits());
+                let token = format!("fl1-{:022}{}", self.rng.bits(), self.rng.pick(self.modes));
                 let ttl = if self.rng.one_in(8) { 35_000 } else { self.rng.pick(&[600, 2_000]) };
                 self.set.push(Claim { name, token, ttl, fence: 0, slot: 0, ticket: 0 });
             }
             for _ in 0..self.rng.index(4) {
                 self.set.remove(self.rng.index(self.set.len()));
+            }
+            // A drop-in's semaphore takes several slots of one lock.
+            if let Some(last) = self.set.last().filter(|last| last.token.ends_with(":3")) {
+                let token = format!("fl1-{:022}:3", self.rng.bits());
+                self.set.push(Claim { token, ..*last });
             }
             self.claims.extend_from_slice(&self.set);
         }
@@ -393,10 +405,13 @@ impl Pair {
         } else {
             format!("SELECT *{clock} FROM fencelock.{call}")
         };
-        let real = query(&mut self.clients[session], &format!("{sql}; SHOW synchronous_commit"));
+        let probes = "SHOW synchronous_commit; SELECT fencelock.defer()";
+        let real = query(&mut self.clients[session], &format!("{sql}; {probes}"));
         let real = real.map(|mut commit| {
+            let has_deferred = commit.rows.pop() == Some(vec![Some("t".to_owned())]);
             let setting = commit.rows.pop().and_then(|mut row| row.pop()?);
             commit.is_durable = setting.as_deref() != Some("off") && function != "inspect";
+            commit.can_be_deferred = commit.is_durable && has_deferred;
             commit
         });
         // The other sessions drop their copies of the notifications.
@@ -432,12 +447,11 @@ impl Pair {
                 commit.notifications.iter().map(|(_, text)| format!("notify {}", &text[..1])),
             );
             self.seen.extend(commit.is_durable.then(|| format!("{function} durable")));
-            if let ("acquire_set", [Some(answers), _, Some(undone), _]) =
-                (function, &commit.rows[0][..])
-            {
-                let grants =
-                    answers.split(',').filter(|it| it.starts_with(char::is_numeric)).count();
-                self.seen.insert(format!("set grants {grants} undoes {undone}"));
+            let is_announced = commit.is_durable && !commit.can_be_deferred;
+            self.seen.extend(is_announced.then(|| "not deferred".to_owned()));
+            if let ("acquire_set", [Some(answers), _]) = (function, &commit.rows[0][..]) {
+                let count = |length| answers.split(',').filter(|it| it.len() == length).count();
+                self.seen.insert(format!("set grants {} skips {}", count(18), count(3)));
             }
             commit.rows[0][0].clone().unwrap_or_default()
         });
@@ -551,7 +565,7 @@ fn the_restated_functions_match_the_sql() {
     let seeds = number_from_env("FENCELOCK_SQL_SEEDS").unwrap_or(8);
     (0..seeds).for_each(|seed| pair.run_seed(seed));
     pair.has_sets = true;
-    (seeds..seeds + seeds / 2).for_each(|seed| pair.run_seed(seed));
+    (seeds..2 * seeds).for_each(|seed| pair.run_seed(seed));
 
     let expected = "acquire granted, acquire queued, acquire busy, acquire paused, acquire gone, \
         acquire kind, acquire unready, acquire durable, acquire 55P03, poll granted, poll queued, \
@@ -560,7 +574,7 @@ fn the_restated_functions_match_the_sql() {
         reclaim 0, reclaim 1, force_release t, use t, check true, check false, notify G, notify L, \
         notify E, adopt granted, adopt busy, adopt open, adopt paused, adopt unready, adopt durable, \
         acquire_set queued, acquire_set busy, acquire_set paused, acquire_set unready, \
-        acquire_set durable, acquire_set 55P03, set grants 3 undoes 0, set grants 2 undoes 2, \
+        acquire_set durable, acquire_set 55P03, set grants 3 skips 0, set grants 0 skips 2, not deferred, \
         release_set has 0, release_set has 1, release_set has 2, release_set has 3, \
         release_set durable, reclaim_set has 0, reclaim_set has 1, reclaim_set unready, \
         reclaim_set durable, extend_set all, extend_set lost, extend_set unready, \

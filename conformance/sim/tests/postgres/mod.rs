@@ -17,8 +17,8 @@ fn start_server(now: i64) -> TestPostgres {
     // The functions discourage scans, so the server would compile each read of that table.
     let server = TestPostgres::start_with(&["autovacuum=off", "jit=off"]);
     let mut session = server.session("postgres");
-    session
-        .run(&fencelock::postgres_schema().replace("'500ms'", "'5ms'").replace("'200ms'", "'5ms'"));
+    let schema = fencelock::postgres_schema().replace("polls < 50 ", "polls < 1 ");
+    session.run(&schema.replace("'500ms'", "'5ms'").replace("'200ms'", "'5ms'"));
     session.run(&format!(
         "CREATE TABLE test AS SELECT {now}::bigint AS now, 0 AS timeline;
         CREATE OR REPLACE FUNCTION fencelock.clock() RETURNS bigint LANGUAGE plpgsql

@@ -194,7 +194,7 @@ impl Leases {
             }
             Request::Follow { name } => Response::Inspection(self.follow(&name, deadline).await?),
             Request::Waiters { name } => Response::Waiters(self.waiters(&name, deadline).await?),
-            Request::Names => Response::Names(self.names(deadline).await?),
+            Request::Names(_) => Response::Names(self.names(deadline).await?),
             Request::Info => Response::Info(vec![self.info(deadline).await?]),
             Request::Drain => {
                 self.background.drained().await;

@@ -125,7 +125,9 @@ impl Client {
             Request::Waiters { .. } => {
                 Response::Waiters(store.transact(|ledger, _| ledger.waiters(name))?)
             }
-            Request::Names => Response::Names(store.transact(|ledger, _| ledger.tables.names())?),
+            Request::Names(_) => {
+                Response::Names(store.transact(|ledger, _| ledger.tables.names())?)
+            }
             Request::ForceRelease { .. } => force_release(store, name, None)?,
             Request::ReleaseHolder { holder, .. } => force_release(store, name, Some(holder))?,
             Request::Expire(_) => return Err(needs_redis("an expiry that the server owns").into()),

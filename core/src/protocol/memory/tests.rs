@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::*;
 use crate::base::error::{ErrorKind, LossReason};
 use crate::base::token::Token;
-use crate::protocol::{Answer, Granted, Inspection, Signal};
+use crate::protocol::{Answer, Granted, Inspection, NameFilter, Signal};
 
 const TTL_MS: u64 = 10_000;
 
@@ -156,7 +156,7 @@ fn a_store_ends_with_its_last_client_and_fences_still_grow() {
     assert_eq!(b.inspect().holders.len(), 1, "the lease lasts until its TTL is over");
 
     b.protocol.handle(Input::Shutdown { until: Moment::NEVER }, b.now);
-    assert_eq!(b.request(Request::Names).unwrap_err().kind(), ErrorKind::Closed);
+    assert_eq!(b.request(Request::Names(NameFilter::all())).unwrap_err().kind(), ErrorKind::Closed);
     assert!(matches!(b.event(), Some(Event::Closed)) && b.event().is_none());
     assert!(c.take(&claim()).fence > fence, "[broken promise] the fence has not grown");
 }
@@ -167,7 +167,7 @@ fn nothing_is_kept_of_a_lock_that_is_free() {
     a.take(&held);
     b.attempt(&waiting);
     let mut names = |expected: &[&str]| {
-        let names = b.request(Request::Names);
+        let names = b.request(Request::Names(NameFilter::all()));
         assert!(matches!(&names, Ok(Response::Names(names)) if names == expected), "{names:?}");
     };
     a.request(Request::Withdraw { claim: waiting }).unwrap();

@@ -1,8 +1,9 @@
-//! Group commit for a burst of single releases, as when a program drops many leases.
+//! Joins a burst of single releases, as when a program drops many leases.
 //!
-//! The release of a long lease waits for the disk, and the calls of a connection run one after
-//! another. So while a few such releases are in flight, further ones wait, and then share a
-//! transaction. Any other request sends them first, which keeps the order of the calls.
+//! A release that hands a long lease to a waiter can't take part in the `group_commit`: it has to
+//! wait for the disk itself. So while a few releases of long leases are in flight, further ones wait,
+//! and then share a transaction. Any other request sends them first, which keeps the order of the
+//! calls.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,19 +16,17 @@ use super::connection::silent;
 use super::releases::Ending;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
+use crate::protocol::Released;
 use crate::protocol::release::Tries;
 use crate::protocol::tasks::{sleep, spawn, timeout_at};
-use crate::protocol::{Claim, Released};
 
-/// The longest TTL whose release does not wait for the disk, as `boot.brief` in `sql/tables.sql`.
-const BRIEF_TTL: Duration = Duration::from_secs(30);
 /// How many transactions of long leases may be in flight before releases wait. With one, a few
 /// threads that release at the same time would pay a further round trip.
 const MAX_IN_FLIGHT: usize = 4;
 /// How long a release waits at most, if the server is far away or a row is locked.
 const MAX_DELAY: Duration = Duration::from_millis(50);
 
-/// The state of a client's group commit.
+/// The releases of long leases that are in flight, and those that wait.
 #[derive(Default)]
 pub(super) struct Gathering {
     in_flight: usize,
@@ -55,10 +54,6 @@ impl Drop for InFlight {
         self.0.gathering.lock().in_flight -= 1;
         self.0.send_gathered();
     }
-}
-
-pub(super) fn waits_for_disk(claim: &Claim) -> bool {
-    claim.ttl() > BRIEF_TTL
 }
 
 impl PostgresService {

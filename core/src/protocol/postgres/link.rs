@@ -342,12 +342,14 @@ impl Task {
             Error::unavailable(format!("{server} sent an answer without a request"))
         })?;
         let Some(refused) = reply.error else {
-            request.complete(Ok(Reply { rows: reply.rows, push: info.push }));
+            let reply = Reply { rows: reply.rows, push: info.push };
+            self.queue.group_commit.handle_reply(request, reply);
             return Ok(());
         };
         let (error, timed_out) =
             (errors::read(server, &refused), errors::TIMEOUTS.contains(&&*refused.code));
         request.complete(Err(Failure { error: error.clone(), timed_out }));
+        self.queue.group_commit.handle_error(request.commit, &error);
         if info.pooled {
             // After an error, the server skips the rest of the batch.
             self.queue.resend();

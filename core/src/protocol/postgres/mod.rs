@@ -7,7 +7,8 @@
 //! - `statements` builds the calls, `transaction` frames them, and `replies` parses the results.
 //! - `calls`, `releases`, `renewals`, `reclaims` and `extensions` retry calls, and this file maps
 //!   requests to them.
-//! - `gathering` joins a burst of releases, and `hedging` repeats a slow call on the spare link.
+//! - `group_commit` lets durable calls share a wait for the disk, `gathering` joins a burst of
+//!   releases, and `hedging` repeats a slow call on the spare link.
 //!
 //! All of it runs on [`tasks`](super::tasks), without a socket, a thread or a clock.
 
@@ -19,8 +20,10 @@ mod errors;
 mod extensions;
 mod gathering;
 mod grants;
+mod group_commit;
 mod hedging;
 mod link;
+mod listing;
 mod login;
 mod opening;
 mod passfile;
@@ -46,7 +49,7 @@ use self::calls::PostgresService;
 pub(crate) use self::database::Database;
 use self::link::{Link, LinkContext};
 use self::queue::Failure;
-use self::statements::{Call, unescaped};
+use self::statements::Call;
 use super::tasks::{Service, Tasks};
 use super::{Capabilities, Claim, Inspection, Protocol, Request, Response};
 use crate::base::Boxed;
@@ -187,7 +190,7 @@ impl PostgresService {
                 let reply = self.call_with_retry(|| self.commands.waiters(&name), deadline).await?;
                 Response::Waiters(replies::read_waiters(&reply)?)
             }
-            Request::Names => Response::Names(self.names(deadline).await?),
+            Request::Names(filter) => Response::Names(self.names(&filter, deadline).await?),
             Request::Info => Response::Info(vec![self.info(deadline).await?]),
             Request::Drain => {
                 self.background.drained().await;
@@ -211,28 +214,6 @@ impl PostgresService {
         match self.read_call(link, || self.commands.inspect(name), deadline).await? {
             Some(reply) => replies::read_inspect(name, &reply.rows),
             None => Ok(Inspection::new(name.to_owned(), Vec::new(), 0)),
-        }
-    }
-
-    async fn names(&self, deadline: Moment) -> Result<Vec<String>> {
-        let prefix = self.commands.key("");
-        let (mut names, mut after) = (Vec::new(), prefix.clone());
-        loop {
-            let page = self.read_call(&self.main, || Call::names(after.clone()), deadline).await?;
-            let page = page.map(|reply| reply.rows).unwrap_or_default();
-            if page.is_empty() {
-                return Ok(names);
-            }
-            for row in page {
-                let Ok([Some(name), Some(in_use)]) = <[_; 2]>::try_from(row) else {
-                    return Err(replies::unparsable_reply("names"));
-                };
-                if !name.starts_with(&prefix) {
-                    return Ok(names);
-                }
-                names.extend((in_use == "t").then(|| unescaped(&name)));
-                after = name;
-            }
         }
     }
 

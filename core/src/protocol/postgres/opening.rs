@@ -63,8 +63,17 @@ pub(super) struct ConnectionInfo {
     pub(super) session: Option<String>,
     /// Facts about the server and the connection for `fencelock doctor`, as lines of `name:value`.
     pub(super) report: String,
-    /// Whether the session has prepared [`Statement::FOR_SETS`].
-    pub(super) has_prepared_sets: bool,
+    /// The version of the database's schema; 0 if it has none.
+    pub(super) schema: u32,
+    /// Whether the session has prepared [`Statement::BULK`].
+    pub(super) has_prepared_bulk: bool,
+}
+
+impl ConnectionInfo {
+    /// Whether the schema has the functions of the group commit.
+    pub(super) fn can_defer(&self) -> bool {
+        self.schema >= schema::BULK_VERSION && (self.pooled || self.has_prepared_bulk)
+    }
 }
 
 /// A server that accepts writes.
@@ -111,10 +120,10 @@ async fn open_once(context: &LinkContext, listens: bool) -> Result<(Connection, 
     let schema = schema::ensure(&mut connection, &context.database, primary.has_schema).await?;
     let (client, session) = (context.database.random_id()?, primary.session);
     let (pooled, push) = (session.is_none(), listens && session.is_some());
-    let mut has_prepared_sets = false;
+    let mut has_prepared_bulk = false;
     if !pooled {
         let output = &mut connection.output;
-        transaction::begin(output, false);
+        transaction::begin(output);
         output.run(NAME_SESSION, &[]);
         transaction::prepare_session(output);
         // A call can be prepared only if the schema is there.
@@ -128,20 +137,25 @@ async fn open_once(context: &LinkContext, listens: bool) -> Result<(Connection, 
         // These statements need more of the schema, which may be damaged. So they may fail on
         // their own.
         if schema > 0 {
-            transaction::begin(output, false);
-            for statement in Statement::FOR_SETS {
-                output.parse(statement.name, statement.sql);
+            transaction::begin(output);
+            for statement in Statement::BULK {
+                if let Some(sql) = statement.sql_for(schema) {
+                    output.parse(statement.name, sql);
+                }
             }
             output.sync();
         }
         connection.next_reply().await?.map_err(|error| errors::read(&connection.server, &error))?;
-        has_prepared_sets = schema > 0 && connection.next_reply().await?.is_ok();
+        has_prepared_bulk = schema > 0 && connection.next_reply().await?.is_ok();
     }
     let report = format!(
         "postgres_version:{}\nschema_version:{schema}\nencrypted:{encrypted}\npush:{push}\n",
         primary.version
     );
-    Ok((connection, ConnectionInfo { client, push, pooled, session, report, has_prepared_sets }))
+    Ok((
+        connection,
+        ConnectionInfo { client, push, pooled, session, report, schema, has_prepared_bulk },
+    ))
 }
 
 /// Makes a private session listen for a client's grants, and for forced releases.

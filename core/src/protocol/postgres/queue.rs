@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
+use super::group_commit::{Commit, GroupCommit};
 use super::opening::ConnectionInfo;
 use super::replies::Reply;
 use super::statements::Call;
@@ -13,6 +14,7 @@ use super::transaction;
 use super::wire::Output;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind};
+use crate::base::impossible::impossible;
 use crate::base::sync::Mutex;
 use crate::protocol::tasks::{Sleep, now, sleep_until};
 
@@ -76,6 +78,8 @@ pub(super) struct QueuedCall {
     call: Option<Call>,
     created_at: Moment,
     pub(super) deadline: Moment,
+    /// How the call commits, once it is written.
+    pub(super) commit: Commit,
     /// `None` once the outcome was sent.
     caller: Option<oneshot::Sender<Outcome>>,
 }
@@ -83,7 +87,8 @@ pub(super) struct QueuedCall {
 impl QueuedCall {
     pub(super) fn new(call: Option<Call>, deadline: Moment) -> (Self, Pending) {
         let (caller, outcome) = oneshot::channel();
-        (Self { call, created_at: now(), deadline, caller: Some(caller) }, Pending(outcome))
+        let commit = Commit::default();
+        (Self { call, created_at: now(), deadline, commit, caller: Some(caller) }, Pending(outcome))
     }
 
     pub(super) fn complete(&mut self, outcome: Outcome) {
@@ -116,6 +121,7 @@ pub(super) struct Queue {
     arriving: mpsc::UnboundedReceiver<Option<QueuedCall>>,
     pub(super) unsent: VecDeque<QueuedCall>,
     pub(super) sent: VecDeque<QueuedCall>,
+    pub(super) group_commit: GroupCommit,
     waiting_since: WaitingSince,
     /// How many calls are pipelined at most, apart from the urgent ones.
     limit: usize,
@@ -140,6 +146,7 @@ impl Queue {
             arriving,
             unsent: VecDeque::new(),
             sent: VecDeque::new(),
+            group_commit: GroupCommit::default(),
             waiting_since,
             limit,
             late_safe_call_count: 0,
@@ -174,8 +181,8 @@ impl Queue {
         }
         let now = now();
         let is_late = |request: &&mut QueuedCall| request.deadline <= now;
-        self.sent
-            .iter_mut()
+        let held = self.group_commit.held.iter_mut().map(|(held, _)| held);
+        held.chain(&mut self.sent)
             .filter(is_late)
             .for_each(|sent| sent.complete(Err(late().maybe_done().into())));
         self.unsent
@@ -183,7 +190,9 @@ impl Queue {
             .filter(is_late)
             .for_each(|unsent| unsent.complete(Err(late().into())));
         self.unsent.retain(QueuedCall::is_wanted);
-        let awaited = self.sent.iter().chain(&self.unsent).filter(|request| request.is_wanted());
+        let held = self.group_commit.held.iter().map(|(held, _)| held);
+        let awaited =
+            held.chain(&self.sent).chain(&self.unsent).filter(|request| request.is_wanted());
         self.wake_at = awaited.map(|request| request.deadline).fold(now + TICK, Moment::min);
         self.timer = sleep_until(self.wake_at);
         true
@@ -206,6 +215,7 @@ impl Queue {
     }
 
     pub(super) fn fail_sent(&mut self, error: &Error) {
+        self.group_commit.reset(error);
         self.sent
             .drain(..)
             .for_each(|mut request| request.complete(Err(error.clone().maybe_done().into())));
@@ -221,8 +231,11 @@ impl Queue {
         self.fail_unsent(&Error::closed());
     }
 
-    /// Requeues the calls in flight, which the server has skipped.
+    /// Requeues the calls in flight, which the server has skipped. A skipped flush has no caller, so
+    /// it is not written again.
     pub(super) fn resend(&mut self) {
+        self.group_commit
+            .reset(&Error::unavailable("a failed call has kept this one from the disk"));
         while let Some(request) = self.sent.pop_back() {
             self.unsent.push_front(request);
         }
@@ -247,21 +260,40 @@ impl Queue {
                 request.complete(Ok(Reply { rows: Vec::new(), push: info.push }));
                 continue;
             };
-            if info.pooled && !self.sent.is_empty() {
-                transaction::commit_in_batch(output);
-            }
-            transaction::begin(output, !info.pooled);
-            call.write(info, output);
-            if !info.pooled {
-                output.sync();
-            }
-            self.late_safe_call_count =
-                if call.may_arrive_late { self.late_safe_call_count.saturating_add(1) } else { 0 };
-            self.sent.push_back(request);
+            request.commit = if call.is_durable && info.can_defer() {
+                self.group_commit.add_durable(request.deadline)
+            } else {
+                Commit::Apart
+            };
+            self.write_call(request, output, info);
+        }
+        if let Some(deadline) = self.group_commit.take_flush(info.pooled) {
+            let (flush, _) = QueuedCall::new(Some(Call::flush()), deadline);
+            self.write_call(QueuedCall { commit: Commit::Flush, ..flush }, output, info);
         }
         if info.pooled && !self.sent.is_empty() {
             output.sync();
         }
+    }
+
+    fn write_call(&mut self, request: QueuedCall, output: &mut Output, info: &ConnectionInfo) {
+        let Some(call) = &request.call else { return impossible!("an empty call is written") };
+        if info.pooled {
+            if !self.sent.is_empty() {
+                transaction::commit_in_batch(output);
+            }
+            transaction::begin(output);
+        }
+        call.write(info, output);
+        if request.commit == Commit::Deferred {
+            Call::defer().write(info, output);
+        }
+        if !info.pooled {
+            output.sync();
+        }
+        self.late_safe_call_count =
+            if call.may_arrive_late { self.late_safe_call_count.saturating_add(1) } else { 0 };
+        self.sent.push_back(request);
     }
 }
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use super::calls::{PostgresService, has_time_for_retry};
 use super::errors::locked_row;
-use super::gathering::waits_for_disk;
 use super::queue::Pending;
 use super::replies::{Reply, read_release, unparsable_reply};
+use super::statements::waits_for_disk;
 use crate::base::clock::Moment;
 use crate::base::error::Result;
 use crate::protocol::release::Tries;

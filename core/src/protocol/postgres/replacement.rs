@@ -55,7 +55,7 @@ pub(super) async fn open(
 }
 
 async fn has_slow_call(connection: &mut Connection, session: Option<&str>) -> Result<bool> {
-    transaction::begin(&mut connection.output, false);
+    transaction::begin(&mut connection.output);
     connection.output.run(SLOW_CALL, &[session.unwrap_or_default()]);
     connection.output.sync();
     let rows = connection.next_reply().await?;

@@ -3,9 +3,10 @@
 use std::borrow::Cow;
 use std::fmt::Display;
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use super::opening::ConnectionInfo;
-use super::schema::{VERSION, missing_parts};
+use super::schema::{BULK_VERSION, VERSION, missing_parts};
 use super::wire::Output;
 use crate::base::token::Token;
 use crate::protocol::{Claim, Granted, WAITERS_SHOWN};
@@ -21,6 +22,13 @@ const fn statement(name: &'static str, sql: &'static str) -> Statement {
     Statement { name, sql }
 }
 
+/// The longest TTL whose grant and release don't wait for the disk, as `boot.brief` in
+/// `sql/tables.sql`.
+const BRIEF_TTL: Duration = Duration::from_secs(30);
+
+pub(super) const ACQUIRE_EACH: &str = include_str!("sql/acquire_each.sql");
+pub(super) const RELEASE_EACH: &str = include_str!("sql/release_each.sql");
+
 const ACQUIRE: Statement =
     statement("acquire", "SELECT fencelock.acquire($1, $2, $3, $4, $5, $6, $7)");
 /// As [`ACQUIRE`], with a second column that says whether `tidy()` is due.
@@ -29,23 +37,45 @@ const FIRST_ACQUIRE: Statement = statement(
     "SELECT fencelock.acquire($1, $2, $3, $4, $5, $6, $7), \
     (SELECT due - fencelock.clock() NOT BETWEEN 0 AND 3600000000 FROM fencelock.tidying WHERE one)",
 );
-const ACQUIRE_SET: Statement = statement("acquire_set", include_str!("sql/acquire_set.sql"));
+const ACQUIRE_SET: Statement = statement(
+    "acquire_set",
+    "SELECT fencelock.acquire_set($1, $2, $3, $4, $5, $6, $7), \
+    (SELECT due - fencelock.clock() NOT BETWEEN 0 AND 3600000000 FROM fencelock.tidying WHERE one)",
+);
 const POLL: Statement = statement("poll", "SELECT fencelock.poll($1, $2, $3, $4, $5)");
 const RELEASE: Statement = statement("release", "SELECT fencelock.release($1, $2, $3)");
-const RELEASE_SET: Statement = statement("release_set", include_str!("sql/release_set.sql"));
+const RELEASE_SET: Statement = statement("release_set", "SELECT fencelock.release_set($1, $2, $3)");
 const EXTEND_SET: Statement = statement("extend_set", include_str!("sql/extend_set.sql"));
 const RECLAIM_SET: Statement = statement("", include_str!("sql/reclaim_set.sql"));
 const CANCEL: Statement = statement("cancel", "SELECT fencelock.cancel($1, $2)");
 const EXTEND: Statement = statement("extend", "SELECT fencelock.extend($1, $2, $3, $4, $5)");
+const DEFER: Statement = statement("defer", "SELECT WHERE fencelock.defer()");
+const FLUSH: Statement = statement("flush", "SELECT fencelock.flush()");
 
 const WAITERS: &str = "SELECT *, fencelock.clock() FROM fencelock.waiters($1, $2)";
 
 impl Statement {
     /// The frequent statements, which a private session prepares. The others are unnamed.
     pub(super) const ALL: [Self; 5] = [ACQUIRE, POLL, RELEASE, CANCEL, EXTEND];
-    /// The statements for sets, which a private session prepares if the schema is whole. Planning
-    /// one takes longer than acquiring three locks.
-    pub(super) const FOR_SETS: [Self; 3] = [ACQUIRE_SET, RELEASE_SET, EXTEND_SET];
+    /// The statements for sets and for the group commit, which a private session prepares if the
+    /// schema is whole. Planning one can take longer than acquiring three locks.
+    pub(super) const BULK: [Self; 5] = [ACQUIRE_SET, RELEASE_SET, EXTEND_SET, DEFER, FLUSH];
+
+    /// Returns the text for a schema of this version; `None` if that has no such call.
+    pub(super) fn sql_for(self, schema: u32) -> Option<&'static str> {
+        match self.name {
+            _ if schema >= BULK_VERSION => Some(self.sql),
+            name if name == ACQUIRE_SET.name => Some(ACQUIRE_EACH),
+            name if name == RELEASE_SET.name => Some(RELEASE_EACH),
+            name if name == DEFER.name || name == FLUSH.name => None,
+            _ => Some(self.sql),
+        }
+    }
+}
+
+/// Whether the grant and the release of this claim wait for the disk.
+pub(super) fn waits_for_disk(claim: &Claim) -> bool {
+    claim.ttl() > BRIEF_TTL
 }
 
 /// A statement with its values.
@@ -60,6 +90,8 @@ pub(super) struct Call {
     /// Whether the call may reach the server after its connection was given up: it can't take a lock,
     /// not even from its holder by force, and can't prolong one.
     pub(super) may_arrive_late: bool,
+    /// Whether the call grants or ends a long lease, and so may share its wait for the disk.
+    pub(super) is_durable: bool,
 }
 
 impl Call {
@@ -70,6 +102,7 @@ impl Call {
             queues: false,
             is_urgent: false,
             may_arrive_late: false,
+            is_durable: false,
         }
     }
 
@@ -108,9 +141,20 @@ impl Call {
         Self::unprepared(sql, [session]).urgent().allow_late_arrival()
     }
 
-    /// Lists the next page of lock names after `after`.
-    pub(super) fn names(after: String) -> Self {
-        Self::unprepared("SELECT * FROM fencelock.names($1)", [after]).allow_late_arrival()
+    /// Lists a page of lock names.
+    pub(super) fn names(values: [Option<String>; 7]) -> Self {
+        let call = Self::unprepared(include_str!("sql/names.sql"), []);
+        Self { values: values.into(), ..call }.allow_late_arrival()
+    }
+
+    /// Lets the call before it, in the same transaction, commit without waiting for the disk.
+    pub(super) fn defer() -> Self {
+        Self::new(DEFER, [])
+    }
+
+    /// Waits until the earlier commits are on disk.
+    pub(super) fn flush() -> Self {
+        Self::new(FLUSH, []).allow_late_arrival()
     }
 
     /// Reports the server's settings and state for `fencelock doctor`, as lines of `name:value`.
@@ -130,14 +174,14 @@ impl Call {
     /// Writes the statement and its values. The module `transaction` writes the framing around
     /// them.
     pub(super) fn write(&self, info: &ConnectionInfo, output: &mut Output) {
-        let Statement { mut name, sql } = self.statement;
-        let is_for_sets = || Statement::FOR_SETS.iter().any(|statement| statement.name == name);
-        if info.pooled || !info.has_prepared_sets && is_for_sets() {
+        let mut name = self.statement.name;
+        let is_bulk = || Statement::BULK.iter().any(|statement| statement.name == name);
+        if info.pooled || !info.has_prepared_bulk && is_bulk() {
             // Use the unnamed statement, as a pooled session does not keep our prepared statements.
             name = "";
         }
         if name.is_empty() {
-            output.parse("", sql);
+            output.parse("", self.statement.sql_for(info.schema).unwrap_or(self.statement.sql));
         }
         let own = [Some(info.client.as_str()), Some(if info.push { "t" } else { "f" })];
         let own = own.into_iter().filter(|_| self.queues);
@@ -186,7 +230,7 @@ impl CommandBuilder {
         if !queues {
             call.values.extend([None, None]);
         }
-        Call { queues, ..call }
+        Call { queues, is_durable: claim.all_claims().any(waits_for_disk), ..call }
     }
 
     /// Polls claims, which must all be for the same lock.
@@ -198,7 +242,8 @@ impl CommandBuilder {
     }
 
     pub(super) fn release(&self, claim: &Claim, fence: u64) -> Call {
-        Call::new(RELEASE, [self.key(&claim.name), text(&claim.token), fence.to_string()])
+        let values = [self.key(&claim.name), text(&claim.token), fence.to_string()];
+        Call { is_durable: waits_for_disk(claim), ..Call::new(RELEASE, values) }
             .allow_late_arrival()
     }
 
@@ -209,8 +254,9 @@ impl CommandBuilder {
     ) -> Call {
         let names = array(leases.clone().map(|(claim, _)| self.key(&claim.name)));
         let tokens = array(leases.clone().map(|(claim, _)| text(&claim.token)));
+        let is_durable = leases.clone().any(|(claim, _)| waits_for_disk(claim));
         let fences = array(leases.map(|(_, fence)| fence));
-        Call::new(RELEASE_SET, [names, tokens, fences]).allow_late_arrival()
+        Call { is_durable, ..Call::new(RELEASE_SET, [names, tokens, fences]) }.allow_late_arrival()
     }
 
     /// Renews all of these leases by their tokens, or none. They must be in the order of their
@@ -313,7 +359,7 @@ fn array(items: impl Iterator<Item = impl Display>) -> String {
 
 /// PostgreSQL's text has no NUL. So U+0000 and U+0001 become U+0001 and a digit. `check` and
 /// `done` in `sql/promises.sql` do the same to the names that programs give them.
-fn escaped(text: &str) -> Cow<'_, str> {
+pub(super) fn escaped(text: &str) -> Cow<'_, str> {
     if !text.contains(['\0', '\u{1}']) {
         return text.into();
     }
@@ -332,7 +378,8 @@ mod tests {
     /// `replacement.rs` recognises a slow call by the start of its text.
     #[test]
     fn a_statement_from_a_file_names_the_schema_early() {
-        for Statement { sql, .. } in Statement::FOR_SETS.into_iter().chain([RECLAIM_SET]) {
+        let names = Call::names(Default::default()).statement;
+        for sql in [ACQUIRE_EACH, RELEASE_EACH, EXTEND_SET.sql, RECLAIM_SET.sql, names.sql] {
             assert!(sql.starts_with("-- ") && sql[..1023.min(sql.len())].contains("fencelock."));
         }
     }

@@ -1,23 +1,23 @@
-//! The statements around each call. They override the settings that a role or a database has for
-//! the application. Behind a pooler they last for one transaction, so the session stays as it was.
+//! The settings for each call. They override those that a role or a database has for the
+//! application. A private session makes them once. Behind a pooler they last for one transaction, so
+//! the session stays as it was.
 
-use super::statements::Statement;
 use super::wire::Output;
 
-/// Sets the isolation level, which PostgreSQL resets at the start of each transaction. `SET LOCAL`
-/// and `SET TRANSACTION` would log a warning, as no `BEGIN` comes before.
-const ISOLATION: Statement =
-    Statement { name: "isolation", sql: "SET transaction_isolation = 'read committed'" };
+/// Sets the isolation level of one transaction. `SET LOCAL` and `SET TRANSACTION` would log a
+/// warning, as no `BEGIN` comes before.
+const ISOLATION: &str = "SET transaction_isolation = 'read committed'";
+/// Sets the isolation level of a session's later transactions.
+const SESSION_ISOLATION: &str = "SET default_transaction_isolation = 'read committed'";
 
-/// Sets the call's timeouts, and returns no row. The role's `statement_timeout` is meant for the
-/// application. A call must not wait long for a locked table, as the calls behind it wait, too.
-const LIMITS: Statement = Statement {
-    name: "limits",
-    sql: "SELECT WHERE set_config('statement_timeout', '0', true) || \
-        set_config('lock_timeout', '500ms', true) IS NULL",
-};
+/// Sets the timeouts: for the transaction if `$1` is true, and otherwise for the session.
+///
+/// The role's `statement_timeout` is meant for the application. A call must not wait long for a
+/// locked table, as the calls behind it wait, too.
+const LIMITS: &str = "SELECT WHERE set_config('statement_timeout', '0', $1) || \
+    set_config('lock_timeout', '500ms', $1) IS NULL";
 
-/// Configures the planner: for the transaction if `$1` is true, and otherwise for the session.
+/// Configures the planner, with `$1` as in [`LIMITS`].
 ///
 /// Each call looks a few rows up by an index or by their place, in tables whose dead rows mislead
 /// the planner. A plan that needs a disabled method counts as very expensive, so the server would
@@ -34,33 +34,21 @@ const PLANNER: &str = "SELECT WHERE set_config('jit', 'off', $1) || \
 /// call.
 pub(super) const QUERY_PRELUDE: &str = "SET LOCAL statement_timeout = 0; SET LOCAL jit = off;";
 
-/// The statements that [`begin`] runs, in this order.
-const PRELUDE: [Statement; 2] = [ISOLATION, LIMITS];
-
-/// Prepares a private session for calls, in a transaction that has begun.
+/// Makes the settings for all later calls of a private session, in a transaction that has begun.
 pub(super) fn prepare_session(output: &mut Output) {
+    output.run(SESSION_ISOLATION, &[]);
+    output.run(LIMITS, &["f"]);
     output.run(PLANNER, &["f"]);
-    for statement in PRELUDE {
-        output.parse(statement.name, statement.sql);
-    }
 }
 
-/// Begins a transaction, which the next sync commits. `is_prepared` says whether the session has
-/// run [`prepare_session`].
+/// Begins a transaction in a session that has not run [`prepare_session`]. The next sync commits it.
 ///
 /// There is no `BEGIN`: a failed call would leave the transaction open, which keeps a pooler's
 /// session taken, and is an error in statement mode.
-pub(super) fn begin(output: &mut Output, is_prepared: bool) {
-    for statement in PRELUDE {
-        if is_prepared {
-            output.execute(statement.name, std::iter::empty());
-        } else {
-            output.run(statement.sql, &[]);
-        }
-    }
-    if !is_prepared {
-        output.run(PLANNER, &["t"]);
-    }
+pub(super) fn begin(output: &mut Output) {
+    output.run(ISOLATION, &[]);
+    output.run(LIMITS, &["t"]);
+    output.run(PLANNER, &["t"]);
 }
 
 /// Commits without a sync, so that a pooler keeps the session for the next transaction.

@@ -6,6 +6,7 @@ use super::*;
 use crate::base::expiry::ExpirySupport;
 use crate::base::ids::ConnectionId;
 use crate::base::token::Token;
+use crate::protocol::NameFilter;
 use crate::protocol::withdrawal::Withdrawal;
 use crate::protocol::{Address, Claim, Dial, Failure, Scope, Signal};
 
@@ -170,7 +171,7 @@ fn timers_fire_by_their_time_and_then_by_their_age() {
             }
         })
     });
-    assert_eq!(driver.submit(1, Request::Names), ["1 ok"]);
+    assert_eq!(driver.submit(1, Request::Names(NameFilter::all())), ["1 ok"]);
     assert_eq!(driver.tasks.poll_timeout(), at(10));
     assert_eq!(driver.advance_to(9), NOTHING);
     assert_eq!(driver.advance_to(20), ["first", "second", "third"]);
@@ -187,7 +188,7 @@ fn timeout_drops_the_future_or_its_own_timer() {
             note(format!("{:?}", timeout(ms(50), sleep(ms(10))).await));
         })
     });
-    driver.submit(1, Request::Names);
+    driver.submit(1, Request::Names(NameFilter::all()));
     assert_eq!(driver.advance_to(10), ["Err(Elapsed)"]);
     assert_eq!(driver.advance_to(20), ["Ok(())", "1 ok"]);
     assert_eq!(driver.tasks.poll_timeout(), Moment::NEVER);
@@ -203,7 +204,7 @@ fn yielding_returns_to_the_driver_each_time() {
             }
         })
     });
-    assert_eq!(driver.submit(1, Request::Names), ["one"]);
+    assert_eq!(driver.submit(1, Request::Names(NameFilter::all())), ["one"]);
     assert_eq!(driver.tasks.poll_timeout(), at(0));
     assert_eq!(driver.advance_to(0), ["two"]);
     assert_eq!(driver.advance_to(0), ["1 ok"]);
@@ -212,7 +213,7 @@ fn yielding_returns_to_the_driver_each_time() {
 #[test]
 fn cancel_runs_the_task_that_a_destructor_spawns() {
     let mut driver = TestDriver::new(cleans_up);
-    assert_eq!(driver.submit(1, Request::Names), NOTHING);
+    assert_eq!(driver.submit(1, Request::Names(NameFilter::all())), NOTHING);
     driver.now = at(5);
     assert_eq!(driver.cancel(1), ["1 cancelled", "cleaning"]);
     assert_eq!(driver.cancel(1), NOTHING);
@@ -224,7 +225,7 @@ fn cancel_runs_the_task_that_a_destructor_spawns() {
 #[test]
 fn cancel_after_the_response_adds_no_second_one() {
     let mut driver = TestDriver::new(|_, _| Box::pin(async {}));
-    driver.tasks.submit(1, Request::Names, Moment::NEVER, at(0));
+    driver.tasks.submit(1, Request::Names(NameFilter::all()), Moment::NEVER, at(0));
     assert_eq!(driver.cancel(1), ["1 ok"]);
 }
 
@@ -234,22 +235,22 @@ fn panic_fails_only_its_own_request() {
         Box::pin(async move {
             spawn(async { panic!("in the background") });
             sleep(ms(10)).await;
-            assert!(matches!(request, Request::Names), "in a request");
+            assert!(matches!(request, Request::Names(_)), "in a request");
         })
     });
     driver.submit(1, Request::Info);
-    driver.submit(2, Request::Names);
+    driver.submit(2, Request::Names(NameFilter::all()));
     assert_eq!(driver.advance_to(10), ["1 Unavailable", "2 ok"]);
 }
 
 #[test]
 fn shutdown_drains_then_closes_then_fails_the_other_requests() {
     let mut driver = TestDriver::new(cleans_up);
-    driver.submit(1, Request::Names);
-    driver.submit(2, Request::Names);
+    driver.submit(1, Request::Names(NameFilter::all()));
+    driver.submit(2, Request::Names(NameFilter::all()));
     driver.cancel(1);
     assert_eq!(driver.handle(Input::Shutdown { until: at(50) }), NOTHING);
-    assert_eq!(driver.submit(3, Request::Names), ["3 Closed"]);
+    assert_eq!(driver.submit(3, Request::Names(NameFilter::all())), ["3 Closed"]);
     assert_eq!(driver.advance_to(10), ["clean", "closing", "2 Closed", "Closed"]);
     assert_eq!(driver.tasks.poll_timeout(), Moment::NEVER);
     assert_eq!(driver.handle(Input::Shutdown { until: at(50) }), NOTHING);
@@ -258,7 +259,7 @@ fn shutdown_drains_then_closes_then_fails_the_other_requests() {
 #[test]
 fn shutdown_stops_draining_at_its_deadline() {
     let mut driver = TestDriver::new(cleans_up);
-    driver.submit(1, Request::Names);
+    driver.submit(1, Request::Names(NameFilter::all()));
     driver.cancel(1);
     driver.handle(Input::Shutdown { until: at(5) });
     assert_eq!(driver.advance_to(5), ["closing", "Closed"]);
@@ -267,14 +268,14 @@ fn shutdown_stops_draining_at_its_deadline() {
 #[test]
 fn shutdown_completes_after_a_panic_in_close() {
     let mut driver = TestDriver::with_close(cleans_up, || Box::pin(async { panic!("in close") }));
-    driver.submit(1, Request::Names);
+    driver.submit(1, Request::Names(NameFilter::all()));
     assert_eq!(driver.handle(Input::Shutdown { until: at(0) }), ["1 Closed", "Closed"]);
 }
 
 #[test]
 fn dropping_the_protocol_drops_tasks_whose_destructors_spawn() {
     let mut driver = TestDriver::new(cleans_up);
-    driver.submit(1, Request::Names);
+    driver.submit(1, Request::Names(NameFilter::all()));
     let service = Arc::downgrade(&driver.tasks.service);
     drop(driver);
     assert_eq!(service.strong_count(), 0);
@@ -300,7 +301,7 @@ fn bytes_that_arrived_before_a_break_are_read_first() {
             note(String::from_utf8_lossy(&bytes));
         })
     });
-    driver.submit(1, Request::Names);
+    driver.submit(1, Request::Names(NameFilter::all()));
     driver.accept(ConnectionId(1));
     driver.handle(Input::Received(ConnectionId(1), b"last "));
     driver.handle(Input::Received(ConnectionId(1), b"words"));
@@ -313,7 +314,7 @@ fn connection_that_does_not_open_in_time_is_closed() {
     let mut driver = TestDriver::new(|_, _| {
         Box::pin(async { note(format!("{:?}", connect(dial()).await.err().unwrap().kind())) })
     });
-    assert_eq!(driver.submit(1, Request::Names), ["connect 1"]);
+    assert_eq!(driver.submit(1, Request::Names(NameFilter::all())), ["connect 1"]);
     assert_eq!(driver.advance_to(100), ["Unavailable", "1 ok", "close 1"]);
     assert_eq!(driver.accept(ConnectionId(1)), NOTHING);
 }
@@ -332,7 +333,7 @@ fn withdrawal_is_retried_and_drained_by_its_first_success() {
             withdraw(&claim, withdrawal, service.in_flight.guard(), cancel).await;
         })
     });
-    assert_eq!(driver.submit(1, Request::Names), ["cancel"]);
+    assert_eq!(driver.submit(1, Request::Names(NameFilter::all())), ["cancel"]);
     assert_eq!(driver.submit(2, Request::Drain), NOTHING);
     driver.now = driver.tasks.poll_timeout();
     assert_eq!(driver.handle(Input::Timeout), ["cancel", "2 ok"]);
@@ -357,7 +358,11 @@ fn busy_run() -> Vec<String> {
             }
         })
     });
-    let mut output = [driver.submit(1, Request::Names), driver.submit(2, Request::Names)].concat();
+    let mut output = [
+        driver.submit(1, Request::Names(NameFilter::all())),
+        driver.submit(2, Request::Names(NameFilter::all())),
+    ]
+    .concat();
     output.extend((1..=40).rev().flat_map(|connection| driver.accept(ConnectionId(connection))));
     output.extend((0..30).flat_map(|time| driver.advance_to(time)));
     output.extend(driver.handle(Input::Shutdown { until: at(30) }));
@@ -382,5 +387,5 @@ async fn channels_ignore_the_budget_of_the_drivers_task() {
             }
         })
     });
-    assert_eq!(driver.submit(1, Request::Names), ["1 ok"]);
+    assert_eq!(driver.submit(1, Request::Names(NameFilter::all())), ["1 ok"]);
 }

@@ -153,7 +153,7 @@ impl EnsembleClient {
                 let waiters = inspect::waiters(&session, &lock).await;
                 waiters.map(Response::Waiters).map_err(|failure| failure.into_error(&lock))
             }
-            Request::Names => {
+            Request::Names(_) => {
                 let (session, chroot) = (self.any_session().await?, &self.ensemble.url.chroot);
                 let root = root_node(chroot);
                 let names = inspect::names(&session, root).await;

@@ -10,6 +10,7 @@ use crate::base::clock::valid_until;
 use crate::base::options::ClientOptions;
 use crate::base::token::Token;
 use crate::base::url::{self, Url};
+use crate::protocol::NameFilter;
 use crate::protocol::tasks::Tasks;
 use crate::protocol::{ConnectionId, Event, Failure, Input, Mode, Protocol, RequestId, Signal};
 
@@ -419,7 +420,7 @@ fn connect_goes_on_to_another_server_if_its_own_stops() {
 #[test]
 fn a_single_call_gets_past_two_addresses_of_a_name_that_do_not_serve() {
     let mut simulation = Simulation::new("all", Moment::from_nanos(1_000_000_000));
-    simulation.submit(Request::Names);
+    simulation.submit(Request::Names(NameFilter::all()));
     simulation.flush();
     simulation.break_connection();
     simulation.break_connection();
@@ -478,7 +479,7 @@ fn bytes_that_wait_for_the_driver_do_not_end_a_silence() {
     for (is_flushed, connection) in [(true, 1), (false, 2)] {
         let mut simulation = Simulation::connected();
         simulation.pass(TIMEOUT / 5);
-        simulation.submit(Request::Names);
+        simulation.submit(Request::Names(NameFilter::all()));
         if is_flushed {
             simulation.flush();
         }
@@ -559,7 +560,7 @@ fn administration_sees_grants_and_waiters_of_other_servers() {
     assert!(matches!(&inspected, Response::Inspection(seen) if seen.waiters == 1), "{inspected:?}");
     let waiters = respond(Request::Waiters { name: "x".into() });
     assert!(matches!(&waiters, Response::Waiters(all) if all.len() == 1), "{waiters:?}");
-    let names = respond(Request::Names);
+    let names = respond(Request::Names(NameFilter::all()));
     assert!(matches!(&names, Response::Names(all) if !all.is_empty()), "{names:?}");
 }
 

@@ -1,6 +1,7 @@
 //! After a crash or a failover, the server pauses new grants for one TTL, and holders reclaim their leases.
 
 mod gate;
+mod group_commit;
 mod site;
 
 use std::sync::mpsc;

@@ -21,6 +21,7 @@ mod repair;
 mod schema;
 mod sets;
 mod settings;
+mod statement_counts;
 mod unfit;
 
 use std::ops::Range;

@@ -93,6 +93,11 @@ fn schema_5_is_migrated_under_busy_clients_and_an_open_transaction() {
     assert_migrates_under_busy_clients("d5c6ccda", 5);
 }
 
+#[test]
+fn schema_6_is_migrated_under_busy_clients_and_an_open_transaction() {
+    assert_migrates_under_busy_clients("e043aae4", 6);
+}
+
 /// A database as a release has left it, in which the role `app` may lock.
 fn with_dump_of(release: &str) -> Stage {
     let stage = Stage::new();
@@ -178,7 +183,7 @@ fn assert_migrates_under_busy_clients(release: &str, released_version: i64) {
         await_rounds();
         is_over.store(true, SeqCst);
     });
-    assert_eq!(version(&stage), 6);
+    assert_eq!(version(&stage), 7);
     let twice = "SELECT count(*) - count(DISTINCT name) FROM fencelock.lock WHERE name ^@ 'new'";
     assert_eq!(owner.number(twice), 0, "[broken promise] a name has two rows");
     let log = stage.server.log();

@@ -179,7 +179,7 @@ fn a_pooler_that_reports_the_real_process_id_is_not_mistaken_for_the_server() {
 }
 
 #[test]
-fn a_direct_session_keeps_its_default_isolation() {
+fn a_direct_session_replaces_the_servers_isolation_and_timeout() {
     let stage = Stage::with(&DEFAULTS);
     let client = stage.client();
     let mut session = stage.session();
@@ -192,7 +192,7 @@ fn a_direct_session_keeps_its_default_isolation() {
          CREATE TRIGGER note BEFORE INSERT ON fencelock.lock FOR EACH ROW EXECUTE FUNCTION note()",
     );
     let _held = client.lock("a").acquire().unwrap();
-    assert_eq!(session.text("SELECT DISTINCT * FROM seen"), "serializable, read committed, 0");
+    assert_eq!(session.text("SELECT DISTINCT * FROM seen"), "read committed, read committed, 0");
 }
 
 #[test]

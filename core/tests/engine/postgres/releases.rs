@@ -11,8 +11,6 @@ use super::{Stage, await_waiters, connect, eventually, writers};
 use crate::common::{HANG_LIMIT, LONG_TTL};
 use crate::several::{held, numbered, set};
 
-const RELEASE_SET: &str = include_str!("../../../src/protocol/postgres/sql/release_set.sql");
-
 pub(super) fn release_together(leases: &[Lease]) -> fencelock::Result<()> {
     LeaseSet::new(leases).release_with(SetEnd::Release, None)
 }
@@ -36,7 +34,7 @@ fn each_part_of_a_set_or_a_close_takes_one_statement_and_one_commit() {
         eventually("all locks are free", || taken(&stage) == 0);
         assert_eq!(writers(&stage), 3);
         let log = stage.server.log();
-        assert_eq!(log.matches("WITH RECURSIVE released").count(), 3);
+        assert_eq!(log.matches(": SELECT fencelock.release_set(").count(), 3);
         assert_eq!(log.matches("execute release_set:").count(), if is_pooled { 0 } else { 3 });
     }
 }
@@ -95,16 +93,19 @@ fn a_role_that_may_not_sleep_releases_each_lock_alone() {
          REVOKE ALL ON FUNCTION pg_sleep FROM PUBLIC",
     );
     let client = connect(&stage.url_for("app")).unwrap();
-    release_together(&set(&client, "a b c").acquire().unwrap()).unwrap();
+    let leases = set(&client, "a b c").acquire().unwrap();
+    // Only the release of a lock with waiters may have to poll.
+    stage.session().run("UPDATE fencelock.lock SET waiting = 1 WHERE name = 'b'");
+    release_together(&leases).unwrap();
     assert_eq!((taken(&stage), writers(&stage)), (0, 3));
 }
 
-/// Runs a text of the statement for the locks `a` and `b`, and returns its digits.
-fn execute(session: &mut Session, sql: &str, leases: &[Lease; 2]) -> String {
+/// Releases the locks `a` and `b`, and returns the digits.
+fn execute(session: &mut Session, leases: &[Lease; 2]) -> String {
     let [(a, fence_a), (b, fence_b)] = leases.each_ref().map(|it| (it.owner_token(), it.fence()));
-    session.run(&format!("DEALLOCATE ALL; PREPARE free AS {sql}"));
-    let call = format!("EXECUTE free('{{a,b}}', '{{{a},{b}}}', '{{{fence_a},{fence_b}}}')");
-    session.rows(&call).remove(0).remove(0).unwrap()
+    session.text(&format!(
+        "SELECT fencelock.release_set('{{a,b}}', '{{{a},{b}}}', '{{{fence_a},{fence_b}}}')"
+    ))
 }
 
 #[test]
@@ -117,7 +118,7 @@ fn one_long_lease_makes_the_commit_wait_for_the_disk() {
         let leases = [("a", ttls[0]), ("b", ttls[1])]
             .map(|(name, ttl)| client.lock(name).ttl(ttl).acquire().unwrap());
         session.run("BEGIN");
-        assert_eq!(execute(&mut session, RELEASE_SET, &leases), "11");
+        assert_eq!(execute(&mut session, &leases), "11");
         assert_eq!(session.text("SHOW synchronous_commit"), setting);
         session.run("ROLLBACK");
     }
@@ -126,14 +127,14 @@ fn one_long_lease_makes_the_commit_wait_for_the_disk() {
 #[test]
 fn a_row_that_is_locked_for_a_moment_is_not_skipped() {
     let stage = Stage::new();
+    // On a busy machine, the moment may last longer than the statement polls.
+    stage.session().run(&fencelock::postgres_schema().replace("polls < 50 ", "polls < 50000 "));
     let client = connect(&stage.server.url()).unwrap();
     let leases = ["a", "b"].map(|name| client.lock(name).ttl(LONG_TTL).acquire().unwrap());
     let mut rival = stage.session();
     rival.run("BEGIN; SELECT FROM fencelock.lock WHERE name = 'a' FOR NO KEY UPDATE");
-    // On a busy machine, the moment may last longer than the statement polls.
-    let patient = RELEASE_SET.replace("polls < 50 ", "polls < 50000 ");
     thread::scope(|scope| {
-        let releasing = scope.spawn(|| execute(&mut stage.session(), &patient, &leases));
+        let releasing = scope.spawn(|| execute(&mut stage.session(), &leases));
         let polls = "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep')";
         eventually("the statement polls", || stage.session().truth(polls));
         rival.run("COMMIT");

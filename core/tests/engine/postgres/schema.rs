@@ -73,17 +73,17 @@ fn an_older_schema_is_migrated_under_its_holders_and_a_newer_one_is_left_alone()
     stage.pretend_version(1, 1);
     stage.session().run("DROP FUNCTION fencelock.waiters");
     assert!(stage.client().lock("a").try_acquire().unwrap().is_none());
-    assert_eq!(stage.version(), 6);
+    assert_eq!(stage.version(), 7);
     assert_eq!(stage.client().waiters("a").unwrap(), []);
     held.renew().unwrap();
-    stage.pretend_version(7, 6);
+    stage.pretend_version(8, 7);
     stage.session().run(&postgres_schema());
     assert!(stage.client().lock("a").try_acquire().unwrap().is_none());
-    assert_eq!(stage.version(), 7);
-    stage.pretend_version(8, 7);
+    assert_eq!(stage.version(), 8);
+    stage.pretend_version(9, 8);
     let refused = Client::connect(&stage.server.url()).unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Unsupported);
-    assert!(refused.to_string().contains("version 8"), "{refused}");
+    assert!(refused.to_string().contains("version 9"), "{refused}");
 }
 
 #[test]

@@ -51,17 +51,15 @@ fn the_first_acquire_on_an_idle_server_is_sent_once() {
     stage.session().run("ALTER DATABASE postgres SET log_statement = 'all'");
     let client = connect(&stage.server.url()).unwrap();
     release(&set(&client, "a b").acquire().unwrap());
-    assert_eq!(stage.server.log().matches("WITH RECURSIVE walk").count(), 1);
+    assert_eq!(stage.server.log().matches("execute acquire_set:").count(), 1);
 }
 
 /// Makes a single attempt at the locks `a` and `b`, always with the same tokens.
 fn attempt(session: &mut Session, ttls: &str) -> String {
-    let sql = include_str!("../../../src/protocol/postgres/sql/acquire_set.sql");
-    session.run(&format!("DEALLOCATE ALL; PREPARE attempt AS {sql}"));
     let tokens = format!("{{fl1-{},fl1-{}}}", "A".repeat(22), "B".repeat(22));
-    let call =
-        format!("EXECUTE attempt('{{a,b}}', '{tokens}', '{ttls}', '{{x,x}}', 0, NULL, NULL)");
-    session.rows(&call).remove(0).remove(0).unwrap()
+    session.text(&format!(
+        "SELECT fencelock.acquire_set('{{a,b}}', '{tokens}', '{ttls}', '{{x,x}}', 0, NULL, NULL)"
+    ))
 }
 
 #[test]

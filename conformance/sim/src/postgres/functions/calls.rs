@@ -1,6 +1,6 @@
 //! `sql/calls.sql`: the calls of clients.
 
-use super::pause::{BRIEF, pause_for};
+use super::pause::pause_for;
 use super::queue::Room;
 use super::{Claim, MAX_ROWS, Result, SECOND, Transaction, slots};
 use crate::ms;
@@ -22,7 +22,7 @@ impl Transaction<'_> {
         let is_ready = self.boot.is_some_and(|boot| {
             boot.opens <= now
                 && (now..=now + 90 * SECOND).contains(&boot.marked)
-                && claim.ttl <= boot.longest.min(BRIEF)
+                && pause_for(claim.ttl) <= boot.longest
         });
         let is_fast = is_ready && slots(&claim.token).is_none();
         if is_fast && !self.tables.locks.contains_key(name) {
@@ -35,7 +35,9 @@ impl Transaction<'_> {
         {
             (lock.fence, lock.until, lock.ttl) = ((lock.fence + 1).max(now), until, claim.ttl);
             (lock.token, lock.label) = (Some(claim.token.clone()), claim.label.clone());
-            return Ok(format!("{} 0", lock.fence));
+            let answer = format!("{} 0", lock.fence);
+            self.keep(claim.ttl);
+            return Ok(answer);
         }
         let mut lock = self.row(name)?;
         let Some(opens) = self.opens(claim.ttl, 20_000) else { return Ok("unready".to_owned()) };
@@ -167,8 +169,8 @@ impl Transaction<'_> {
             && (lock.fence, lock.waiting) == (fence, 0)
             && lock.has_token(token)
             && lock.until > self.now
-            && lock.ttl <= 30_000
         {
+            self.is_durable |= lock.ttl > 30_000;
             lock.token = None;
             return Ok("1");
         }

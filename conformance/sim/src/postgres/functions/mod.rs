@@ -33,6 +33,8 @@ pub(super) struct Transaction<'a> {
     pub(super) boot: Option<Boot>,
     pub(super) notifications: Vec<(String, String)>,
     pub(super) is_durable: bool,
+    /// Whether a notification announces a long lease.
+    pub(super) has_told_waiter: bool,
 }
 
 /// The arguments that describe a lease.
@@ -45,7 +47,16 @@ struct Claim {
 impl<'a> Transaction<'a> {
     pub(super) fn begin(database: &'a Database, pid: Pid, now: i64) -> Self {
         let (tables, boot) = ((*database.tables).clone(), database.boot);
-        Self { database, pid, now, tables, boot, notifications: Vec::new(), is_durable: false }
+        Self {
+            database,
+            pid,
+            now,
+            tables,
+            boot,
+            notifications: Vec::new(),
+            is_durable: false,
+            has_told_waiter: false,
+        }
     }
 
     /// Runs a function with arguments in PostgreSQL's text format.
@@ -107,6 +118,10 @@ impl<'a> Transaction<'a> {
                 }
             }
             "use" => boolean(self.record_use(integer(0))),
+            "flush" => {
+                self.is_durable = true;
+                String::new()
+            }
             "tidy" => boolean(self.tidy()?),
             "inspect" => return Ok(self.inspect(text(0))),
             _ => panic!("the fake PostgreSQL lacks the function {function}"),

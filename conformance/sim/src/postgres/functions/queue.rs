@@ -1,5 +1,6 @@
 //! `sql/queue.sql`: the steps that the calls are made of.
 
+use super::pause::BRIEF;
 use super::{Claim, MAX_ROWS, Result, SECOND, Transaction, count, slots};
 use crate::ms;
 use crate::postgres::database::Abort;
@@ -177,6 +178,7 @@ impl Transaction<'_> {
                 has_granted = true;
                 if !is_mine {
                     self.notify(&client, format!("G {token} {} {slot} {ttl} {name}", lock.fence));
+                    self.has_told_waiter |= ttl > BRIEF;
                 }
             }
             self.tables.delete_waiter(&token);

@@ -1,10 +1,10 @@
-//! `sql/*_set.sql`: the statements that take, release, reclaim and extend several locks.
+//! `sql/sets.sql` and the files of single statements, which take, release, reclaim and extend several locks.
 
 use fencelock::model::postgres::Row;
 
 use super::calls::Requester;
 use super::pause::pause_for;
-use super::{Claim, Result, Transaction, boolean, parse_array, parse_integer, slots};
+use super::{Claim, MAX_ROWS, Result, Transaction, boolean, parse_array, parse_integer, slots};
 use crate::ms;
 use crate::postgres::database::Abort;
 
@@ -29,26 +29,75 @@ impl Transaction<'_> {
                 });
                 let claims: Vec<_> = array(0).into_iter().zip(claims).collect();
                 let client = values[5].as_deref().map(|id| (id, matches!(text(6), "t" | "true")));
-                return self.acquire_set(&claims, parse_integer(text(4)), client);
+                let is_due = self.tables.tidying.map(|_| boolean(self.due_tidying().is_some()));
+                let answers = match self.acquire_free(&claims, client.is_some())? {
+                    Some(answers) => answers,
+                    None => self.acquire_each(&claims, parse_integer(text(4)), client)?,
+                };
+                return Ok(vec![Some(answers), is_due]);
             }
             "extend_set" => {
                 let answer = self.extend_set(&array(0), &array(1), parse_integer(text(2)))?;
                 return Ok(vec![Some(answer)]);
             }
-            "release_set" => self.release_set(&array(0), &array(1), &integers(2))?,
+            "release_set" => {
+                return Ok(vec![Some(self.release_set(&array(0), &array(1), &integers(2))?)]);
+            }
             "reclaim_set" => self.reclaim_set(&(0..6).map(array).collect::<Vec<_>>())?,
             _ => panic!("the fake PostgreSQL lacks the statement {statement}"),
         };
         Ok(vec![Some(digits), self.durable_setting()])
     }
 
-    fn acquire_set(
+    /// The fast path of `acquire_set()`; `None` if it doesn't apply.
+    fn acquire_free(&mut self, claims: &[(&str, Claim)], waits: bool) -> Result<Option<String>> {
+        let is_free = |(name, claim): &&(&str, Claim)| {
+            self.tables.locks.get(*name).is_none_or(|lock| {
+                let joins_readers = slots(&claim.token) == Some(0)
+                    && lock.reading
+                    && lock.sharing < MAX_ROWS
+                    && !self.tables.sharers.iter().any(|sharer| sharer.token == claim.token);
+                lock.token.is_none() && lock.waiting <= 0 && (lock.sharing <= 0 || joins_readers)
+            })
+        };
+        let (free, rest) = claims.split_at(claims.iter().take_while(is_free).count());
+        let is_held = |(name, claim): &(&str, Claim)| {
+            self.tables.locks.get(*name).is_some_and(|lock| {
+                lock.token.as_ref().is_some_and(|token| *token != claim.token)
+                    && (self.now + 1..=self.end_of(lock.ttl)).contains(&lock.until)
+            })
+        };
+        let pause = claims.iter().map(|(_, claim)| pause_for(claim.ttl)).max().unwrap_or(0);
+        if free.is_empty()
+            || claims.windows(2).any(|pair| pair[0].0 == pair[1].0)
+            || !rest.first().is_none_or(is_held)
+            || self.opens(pause, 20_000) != Some(0)
+        {
+            return Ok(None);
+        }
+        if !waits && !rest.is_empty() {
+            return Ok(Some("0 0,".repeat(free.len()) + "busy"));
+        }
+        if !free.iter().all(|(name, _)| self.may_mint(name)) {
+            return Ok(None);
+        }
+        let mut answers = Vec::new();
+        for (name, claim) in free {
+            let mut lock = self.row(name)?;
+            self.give(&mut lock, claim, 0)?;
+            answers.push(format!("{} 0", lock.fence));
+            self.save(lock);
+        }
+        answers.extend(rest.first().map(|_| "busy".to_owned()));
+        Ok(Some(answers.join(",")))
+    }
+
+    fn acquire_each(
         &mut self,
         claims: &[(&str, Claim)],
         ticket: i64,
         client: Option<Requester<'_>>,
-    ) -> Result<Row> {
-        let is_due = self.tables.tidying.map(|_| boolean(self.due_tidying().is_some()));
+    ) -> Result<String> {
         let mut answers = Vec::new();
         let mut undoable = Vec::new();
         let mut has_failed = false;
@@ -58,6 +107,8 @@ impl Transaction<'_> {
                 None if index == 0 => Some(self.row(name)?),
                 None => self.find_row(name)?,
             };
+            let was_held = row.is_some_and(|row| row.has_token(&claim.token))
+                || self.tables.sharer(&claim.token).is_some();
             let answer = self.acquire(name, claim, ticket, client.filter(|_| index == 0))?;
             let fence = granted_fence(&answer);
             answers.push(answer);
@@ -65,7 +116,7 @@ impl Transaction<'_> {
                 has_failed = client.is_none();
                 break;
             };
-            if !row.is_some_and(|row| row.has_token(&claim.token)) {
+            if !was_held {
                 undoable.push((name, &claim.token, fence));
             }
         }
@@ -73,8 +124,7 @@ impl Transaction<'_> {
         for &(name, token, fence) in &undone {
             self.release(name, token, fence)?;
         }
-        let setting = self.durable_setting();
-        Ok(vec![Some(answers.join(",")), is_due, Some(undone.len().to_string()), setting])
+        Ok(answers.join(","))
     }
 
     /// The last column of a statement that sets `synchronous_commit` for all its calls.

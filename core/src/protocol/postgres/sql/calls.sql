@@ -6,13 +6,14 @@
 CREATE OR REPLACE FUNCTION fencelock.acquire(l text, t text, ttl bigint, label text, ticket bigint, client text, push boolean)
 RETURNS text LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
-DECLARE now bigint := fencelock.clock(); f bigint; place tid; is_free boolean; ignored text;
+DECLARE now bigint := fencelock.clock(); f bigint; place tid; is_free boolean; is_long boolean; ignored text;
 BEGIN
     -- The fast paths take an exclusive lock that is free or new, if the server is ready for its TTL.
     IF length(t) = 26 THEN
-        SELECT k.ctid, k.token IS NULL AND k.waiting = 0 AND k.sharing = 0 INTO place, is_free FROM fencelock.boot b
-            LEFT JOIN (SELECT n.ctid, n.* FROM fencelock.lock n WHERE n.name = l ORDER BY n.fence DESC LIMIT 1) k ON true
-            WHERE b.one AND b.opens <= now AND b.marked BETWEEN now AND now + 90000000 AND ttl <= least(b.longest, b.brief);
+        SELECT k.ctid, k.token IS NULL AND k.waiting = 0 AND k.sharing = 0, ttl > b.brief INTO place, is_free, is_long
+            FROM fencelock.boot b LEFT JOIN (
+                SELECT n.ctid, n.token, n.waiting, n.sharing FROM fencelock.lock n WHERE n.name = l ORDER BY n.fence DESC LIMIT 1) k ON true
+            WHERE b.one AND b.opens <= now AND b.marked BETWEEN now AND now + 90000000 AND fencelock.pause_for(ttl) <= b.longest;
         IF is_free THEN
             -- This waits for no row. A row that has changed meanwhile is no longer at `place`.
             UPDATE fencelock.lock k SET fence = greatest(k.fence + 1, now), token = t, until = now + ttl * 1000, ttl = ttl, label = label
@@ -31,7 +32,7 @@ BEGIN
             IF FOUND THEN DELETE FROM fencelock.shortcut c WHERE c.name = l; END IF;
         END IF;
         IF f IS NOT NULL THEN
-            ignored := set_config('synchronous_commit', 'off', true);
+            ignored := set_config('synchronous_commit', CASE WHEN is_long THEN 'on' ELSE 'off' END, true);
             RETURN f || ' 0';
         END IF;
     END IF;
@@ -155,11 +156,15 @@ END $$;
 
 -- Returns 0 (not held), 1 (freed) or 2 (handed on). `f` is the fence, or 0.
 CREATE OR REPLACE FUNCTION fencelock.release(l text, t text, f bigint) RETURNS text LANGUAGE plpgsql AS $$
-DECLARE now bigint := fencelock.clock(); ignored text := set_config('synchronous_commit', 'off', true);
+DECLARE now bigint := fencelock.clock(); is_long boolean; ignored text := set_config('lock_timeout', '500ms', true);
 BEGIN
-    ignored := set_config('lock_timeout', '500ms', true);
-    UPDATE fencelock.lock SET token = NULL WHERE name = l AND fence = f AND token = t AND until > now AND waiting = 0 AND ttl <= 30000;
-    IF FOUND THEN RETURN '1'; END IF;
+    UPDATE fencelock.lock SET token = NULL WHERE name = l AND fence = f AND token = t AND until > now AND waiting = 0
+        RETURNING ttl > 30000 INTO is_long;
+    IF FOUND THEN
+        -- A long lease that came back after a crash would keep everybody out.
+        ignored := set_config('synchronous_commit', CASE WHEN is_long THEN 'on' ELSE 'off' END, true);
+        RETURN '1';
+    END IF;
     RETURN fencelock.hand_on(l, t, f);
 END $$;
 

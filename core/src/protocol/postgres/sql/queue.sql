@@ -156,6 +156,8 @@ BEGIN
             let := let + 1;
             IF NOT is_mine AND fencelock.may_notify(let) THEN
                 PERFORM pg_notify('fl_' || c.id, concat_ws(' ', 'G', w.token, r.fence, x.slot, w.ttl, r.name));
+                -- This keeps defer() from announcing a long lease before it is on disk.
+                PERFORM set_config('fencelock.told_waiter', 'on', true) FROM fencelock.boot WHERE one AND w.ttl > brief;
             END IF;
         END IF;
         DELETE FROM fencelock.waiter WHERE token = w.token;

@@ -1,4 +1,4 @@
--- The schema of fencelock, version 6. It is one statement, which may run again and beside clients: it installs, migrates
+-- The schema of fencelock, version 7. It is one statement, which may run again and beside clients: it installs, migrates
 -- or repairs the schema, and leaves one alone that is complete or newer.
 -- The text is ASCII, and has nothing that a driver or a migration tool takes for a placeholder.
 DO $install$
@@ -12,11 +12,11 @@ is_new := namespace IS NULL;
 IF EXISTS (SELECT FROM pg_catalog.pg_proc WHERE pronamespace = namespace AND proname = 'version') THEN
     installed := (fencelock.version()).version;
 END IF;
-IF installed > 6 THEN RETURN; END IF;
+IF installed > 7 THEN RETURN; END IF;
 missing := (SELECT jsonb_agg(m) FROM (
 --@missing
 ) m);
-IF installed = 6 AND missing IS NULL THEN RETURN; END IF;
+IF installed = 7 AND missing IS NULL THEN RETURN; END IF;
 
 -- The parts whose permissions stay as they are. The migration to version 2 added waiters() without any.
 kept_tables := ARRAY(SELECT oid FROM pg_catalog.pg_class WHERE relnamespace = namespace AND relkind = 'r');
@@ -44,7 +44,7 @@ owner := coalesce(owner::oid, (
 IF is_new THEN CREATE SCHEMA fencelock; END IF;
 
 -- Clients that were made for `oldest` or a later version can use this schema.
-CREATE OR REPLACE FUNCTION fencelock.version(OUT version integer, OUT oldest integer) LANGUAGE sql AS 'SELECT 6, 1';
+CREATE OR REPLACE FUNCTION fencelock.version(OUT version integer, OUT oldest integer) LANGUAGE sql AS 'SELECT 7, 1';
 
 --@parts
 
@@ -53,7 +53,7 @@ FOREACH call IN ARRAY ARRAY['acquire', 'release', 'check'] LOOP
     EXECUTE concat('ALTER FUNCTION fencelock.', call, ' SET enable_seqscan = off SET plan_cache_mode = force_generic_plan');
 END LOOP;
 FOREACH call IN ARRAY ARRAY['contend', 'poll', 'hand_on', 'cancel', 'extend', 'reclaim', 'force_release', 'use', 'inspect', 'names',
-    'waiters', 'tidy', 'done', 'adopt']
+    'waiters', 'tidy', 'done', 'adopt', 'acquire_set', 'release_set']
 LOOP
     EXECUTE concat('ALTER FUNCTION fencelock.', call, ' SET enable_seqscan = off SET plan_cache_mode = force_generic_plan ',
         'SET enable_bitmapscan = off SET jit = off');

@@ -1,5 +1,5 @@
 -- Calls fencelock.release() for several leases: $1 names, in their order, $2 tokens, $3 fences. Returns release()'s digit for
--- each, or 3 if its row stayed locked. A client sends this statement, so it works with every version of the schema.
+-- each, or 3 if its row stayed locked. This is the body of release_each(). A client sends it to a schema that lacks that function.
 --
 -- A wait for a row would fail all releases when it times out. So a locked row is polled, for 100 ms in all, and then skipped.
 -- The row of a lock with waiters is often locked for a moment, and its release must not need a second request.
@@ -19,7 +19,7 @@ WITH RECURSIVE released (n, polls, answer, is_durable) AS (
         WHERE n < cardinality($1::text[]) OFFSET 0
     ) step
 )
-SELECT string_agg(answer, '' ORDER BY n),
+SELECT string_agg(answer, '' ORDER BY n) AS digits,
     -- Each call resets this setting, but one long lease must make the commit wait for the disk.
     CASE WHEN bool_or(is_durable) THEN set_config('synchronous_commit', 'on', true) END
 FROM released

@@ -1,6 +1,6 @@
--- Takes exclusive locks in their order, up to the first taken one: $1 names, $2 tokens, $3 TTLs, $4 labels. The first lock
--- joins its queue by $5 to $7, as in acquire(). Returns acquire()'s answers with commas, and whether tidy() is due.
--- A client sends this statement, so it works with every version of the schema.
+-- Takes locks in their order, up to the first taken one: $1 names, $2 tokens, $3 TTLs, $4 labels. The first lock joins its
+-- queue by $5 to $7, as in fencelock.acquire(). Returns acquire()'s answers with commas, and whether tidy() is due.
+-- This is the body of acquire_each(). A client sends it to a schema that lacks that function.
 --
 -- A caller that does not wait gets all locks or none. Its grants are undone before the commit, while their rows are still
 -- locked, so no other call sees them. Rows can't deadlock: all sets have one order, and a renewal locks only taken ones.
@@ -14,7 +14,8 @@ WITH RECURSIVE walk (n, was_held, answer, is_durable) AS (
         FROM (
             -- A late copy of a request must not undo the grants of its retry. Both lock the first row, and so take turns.
             SELECT CASE WHEN $6::text IS NULL
-                THEN (fencelock.row(($1::text[])[n + 1], n = 0)).token = ($2::text[])[n + 1] END AS was_held
+                THEN (fencelock.row(($1::text[])[n + 1], n = 0)).token = ($2::text[])[n + 1]
+                    OR length(($2::text[])[n + 1]) > 26 AND (SELECT true FROM fencelock.sharer WHERE token = ($2::text[])[n + 1]) END AS was_held
             WHERE n < cardinality($1::text[]) AND walk.answer ~ '^[0-9]' OFFSET 0
         ) before OFFSET 0
     ) step

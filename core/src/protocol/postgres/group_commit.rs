@@ -1,0 +1,98 @@
+//! Group commit: calls that have to be durable share one wait for the disk (`sql/commits.sql`).
+//!
+//! While a few commits wait for the disk, each further durable call is *deferred*: it is written at
+//! once and in its order, but commits without that wait. Its reply is held back until a later
+//! *flush* has succeeded in the same session. So no call is delayed or joined with another, no row
+//! stays locked for longer, and a short lease waits behind only a few flushes.
+
+use super::queue::QueuedCall;
+use super::replies::Reply;
+use crate::base::clock::Moment;
+use crate::base::error::Error;
+
+/// How many commits in flight may wait for the disk. With one, a waiter's acquire would make the
+/// holder's release cost a needless flush.
+const MAX_IN_FLIGHT: usize = 2;
+
+/// How a written call commits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Commit {
+    /// The call takes no part in the group commit.
+    #[default]
+    Apart,
+    /// The call waits for the disk itself.
+    Durable,
+    /// The call may be owed a flush.
+    Deferred,
+    /// The call is a flush.
+    Flush,
+}
+
+/// The state of a connection's group commit.
+#[derive(Default)]
+pub(super) struct GroupCommit {
+    /// The number of durable calls and flushes without a reply.
+    in_flight: usize,
+    /// The latest deadline of the calls that were deferred since the last flush was written.
+    unflushed_until: Option<Moment>,
+    /// The deferred calls that have their reply. The next flush that is answered was written after
+    /// all of them.
+    pub(super) held: Vec<(QueuedCall, Reply)>,
+}
+
+impl GroupCommit {
+    /// Chooses how a durable call commits that is written now.
+    pub(super) fn add_durable(&mut self, deadline: Moment) -> Commit {
+        if self.in_flight < MAX_IN_FLIGHT && self.unflushed_until.is_none() {
+            self.in_flight += 1;
+            return Commit::Durable;
+        }
+        self.unflushed_until = self.unflushed_until.max(Some(deadline));
+        Commit::Deferred
+    }
+
+    /// Returns the deadline of a flush that has to be written now. A pooler's batch can't leave the
+    /// flush for later, as the next batch may reach a server that has crashed meanwhile.
+    pub(super) fn take_flush(&mut self, ends_batch: bool) -> Option<Moment> {
+        let deadline =
+            self.unflushed_until.take_if(|_| ends_batch || self.in_flight < MAX_IN_FLIGHT)?;
+        self.in_flight += 1;
+        Some(deadline)
+    }
+
+    /// Completes a call with its reply, or holds the reply back if it is owed a flush.
+    pub(super) fn handle_reply(&mut self, mut request: QueuedCall, mut reply: Reply) {
+        self.in_flight -= usize::from(matches!(request.commit, Commit::Durable | Commit::Flush));
+        match request.commit {
+            // `defer()` adds a row without columns if it has deferred the wait.
+            Commit::Deferred if reply.rows.pop_if(|row| row.is_empty()).is_some() => {
+                self.held.push((request, reply));
+            }
+            Commit::Flush => {
+                self.held.drain(..).for_each(|(mut held, reply)| held.complete(Ok(reply)));
+            }
+            _ => request.complete(Ok(reply)),
+        }
+    }
+
+    /// Handles the server's error for a call, which the caller completes.
+    pub(super) fn handle_error(&mut self, commit: Commit, error: &Error) {
+        self.in_flight -= usize::from(matches!(commit, Commit::Durable | Commit::Flush));
+        if commit == Commit::Flush {
+            self.fail_held(error);
+        }
+    }
+
+    /// Forgets the calls in flight, as they will get no reply.
+    pub(super) fn reset(&mut self, error: &Error) {
+        self.fail_held(error);
+        *self = Self::default();
+    }
+
+    /// Fails the held calls. They have committed, but a crash may still undo them.
+    fn fail_held(&mut self, error: &Error) {
+        for (mut held, _) in self.held.drain(..) {
+            held.complete(Err(error.clone().maybe_done().into()));
+        }
+    }
+}
