@@ -12,6 +12,7 @@ from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import Any
 
+import features
 import incident
 import pytest
 import run
@@ -20,6 +21,7 @@ from harness import overview, pinned, slow_relay
 from harness.adapter_process import AdapterProcess, ContenderError
 from harness.connection import Connection, encode_command
 from harness.contenders import CONTENDERS, Contender
+from harness.feature_list import Feature
 from harness.measure import Measure, Results, RoundLimits
 from harness.measures.connections import Connections
 from harness.measures.distant_pair import DistantPair
@@ -336,3 +338,17 @@ def test_a_row_of_sets_says_why_it_has_no_figures(
         stack.callback(runner.stop, library.name)
         runner.measure(case)
     assert shown in sets.format_figures(case, None)[0]
+
+
+def test_the_table_of_features_shows_ratios_gaps_and_failures() -> None:
+    script = """while read feature _ size _; do case $feature in
+        broken) exit;; hello) echo ok;; pair) echo ok 4000;; *) echo ok "$size"0000;;
+    esac; done"""
+    rows = [Feature("slow", ""), Feature("broken", ""), Feature("absent", "", lacking=("file",))]
+    columns = [features.Column("file", "python")]
+    cases = features.make_cases(columns, rows)
+    adapters = {"python": Contender("python", "", ["sh", "-c", script])}
+    features.Runner(adapters, [], min(pinned.ALLOWED)).run_rounds(cases, rounds=2)
+    lines = features.format_table(columns, rows, cases).splitlines()[2:]
+    cells = [line.split("|")[-2].strip() for line in lines]
+    assert cells == ["**4 µs**", "2.5 / 250", "**failed** / **failed**", "lacks it"]

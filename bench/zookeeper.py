@@ -5,24 +5,19 @@ The server is on one core, the clients on another. It writes to the disk as it d
 
 from __future__ import annotations
 
-import signal
-import socket
 import statistics
-import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Callable
+from contextlib import ExitStack
 from dataclasses import replace
-from pathlib import Path
 
-from harness import pinned
-from harness.contenders import BENCH, DISK_WARM_PAIRS, build, java, python, rust
+from harness.contenders import DISK_WARM_PAIRS, build, java, python, rust
 from harness.participant import Participant, start_participant, time_hand_offs
+from harness.stores import start_zookeeper
 from harness.warming import warm_up
 
 SERVER_CORE, CLIENT_CORE = 0, 1
-CLASS_PATH = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-nop.jar"
 PAIRS, HANDOFFS, WAITERS = 100, 10, 200
 
 CONTENDERS = [
@@ -70,27 +65,6 @@ def killed(participant: Participant) -> float:
     return took
 
 
-def start(folder: str) -> tuple[subprocess.Popen[bytes], str]:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
-    settings = Path(folder) / "zoo.cfg"
-    settings.write_text(
-        f"tickTime=2000\ndataDir={folder}/data\nclientPort={port}\nadmin.enableServer=false\n"
-        "clientPortAddress=127.0.0.1\nmaxClientCnxns=0\n"
-    )
-    main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
-    command = ["java", "-Xmx256m", "-XX:+UseSerialGC", "-cp", CLASS_PATH, main, str(settings)]
-    server = pinned.start(command, SERVER_CORE, subprocess.DEVNULL, pipes=False)
-    deadline = time.monotonic() + 30
-    while time.monotonic() < deadline:
-        try:
-            socket.create_connection(("127.0.0.1", port)).close()
-            return server, f"zookeeper://127.0.0.1:{port}"
-        except ConnectionRefusedError:
-            time.sleep(0.05)
-    raise RuntimeError("ZooKeeper did not start; is Debian's package zookeeper installed?")
-
-
 MEASURES: dict[str, tuple[Callable[[Participant], float], int]] = {
     "pair": (pair, 1),
     "hand-off": (hand_off, 1),
@@ -103,30 +77,26 @@ MEASURES: dict[str, tuple[Callable[[Participant], float], int]] = {
 def main() -> None:
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 12
     failed = build(CONTENDERS)
-    with tempfile.TemporaryDirectory(prefix="fencelock-bench-", dir=BENCH / "out") as folder:
-        server, url = start(folder)
-        try:
-            participants = [
-                start_participant(contender, url, CLIENT_CORE)
-                for contender in CONTENDERS
-                if contender.name not in failed
+    with ExitStack() as stack:
+        url = start_zookeeper(stack, SERVER_CORE).url
+        participants = [
+            start_participant(contender, url, CLIENT_CORE)
+            for contender in CONTENDERS
+            if contender.name not in failed
+        ]
+        for participant in participants:
+            warm_up(participant, "handoff", "crowd")
+        print("median ms       ", *(f"{participant.name:>24}" for participant in participants))
+        for name, (measure, share) in MEASURES.items():
+            # Contenders take turns, so that noise affects all alike.
+            turns: list[list[float]] = [
+                [measure(participant) for participant in participants]
+                for _ in range(max(1, rounds // share))
             ]
-            for participant in participants:
-                warm_up(participant, "handoff", "crowd")
-            print("median ms       ", *(f"{participant.name:>24}" for participant in participants))
-            for name, (measure, share) in MEASURES.items():
-                # Contenders take turns, so that noise affects all alike.
-                turns: list[list[float]] = [
-                    [measure(participant) for participant in participants]
-                    for _ in range(max(1, rounds // share))
-                ]
-                medians = (statistics.median(own) for own in zip(*turns, strict=True))
-                print(f"{name:16}", *(f"{median:24.2f}" for median in medians), flush=True)
-            for participant in participants:
-                participant.shrink(0)
-        finally:
-            server.send_signal(signal.SIGKILL)
-            server.wait()
+            medians = (statistics.median(own) for own in zip(*turns, strict=True))
+            print(f"{name:16}", *(f"{median:24.2f}" for median in medians), flush=True)
+        for participant in participants:
+            participant.shrink(0)
     if failed:
         sys.exit("\n".join(f"not measured: {name}: {why}" for name, why in failed.items()))
 

@@ -68,13 +68,14 @@ def _c(name: str, description: str) -> Contender:
     return Contender(name, description, [str(OUT / "floor"), name], build)
 
 
-def _fencelock_c(description: str) -> Contender:
+def c_program(name: str, description: str, adapter: str, *libraries: str) -> Contender:
+    """A C program that links fencelock's library, which its build installs into bench/out."""
     prefix = OUT / "c"
     link = [f"-I{prefix}/include", f"-L{prefix}/lib", "-lfencelock", f"-Wl,-rpath,{prefix}/lib"]
     install = shlex.join(["env", f"PREFIX={prefix}", f"{ROOT}/scripts/install/c-library.sh"])
-    compile_it = _cc("fencelock_c", ["fencelock_c"], "-pthread", *link)
+    compile_it = _cc(adapter, [adapter], "-pthread", *link, *libraries)
     build = ["bash", "-c", f"{install} >&2 && {shlex.join(compile_it)}"]
-    return Contender("fencelock-c", description, [str(OUT / "fencelock_c")], build)
+    return Contender(name, description, [str(OUT / adapter)], build)
 
 
 def python(name: str, description: str, adapter: str, *arguments: str) -> Contender:
@@ -238,7 +239,7 @@ CONTENDERS = [
     _c("wake", "baseline in C: BLPOP and RPUSH, the cheapest hand-off; not a safe lock"),
     rust("blocking", "fencelock, Rust, blocking"),
     rust("async", "fencelock, Rust, Tokio"),
-    _fencelock_c("fencelock, C"),
+    c_program("fencelock-c", "fencelock, C", "fencelock_c"),
     python("fencelock-python", "fencelock, Python, blocking", "fencelock_py.py"),
     python("fencelock-aio", "fencelock, Python, asyncio", "fencelock_aio.py"),
     python("redis-py", "redis-py's Lock with the hiredis parser", "redis_py.py"),

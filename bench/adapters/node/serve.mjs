@@ -6,7 +6,7 @@ import { setTimeout as pause } from "node:timers/promises";
 export const now = () => process.hrtime.bigint();
 
 /** The processor time of all threads of this process, in ns. */
-function processorTime() {
+export function processorTime() {
     const { user, system } = process.cpuUsage();
     return (user + system) * 1000;
 }
