@@ -38,7 +38,7 @@ from harness.postgres.contenders import find_testserver
 PAGE = BENCH / "results/other.md"
 BEGIN, END = "<!-- features: bench/features.py --publish -->", "<!-- end of features -->"
 ROUNDS = 5
-TURN_MS = 20
+TURN_MS = 10
 WARM_UP_MS = {"listing": 200, "main": 1500, "transaction": 200}
 TURN_LIMIT_S = 30
 CASE_BUDGET_S = 0.8
@@ -94,7 +94,7 @@ class Case:
         if self.has_failed:
             return "**failed**"
         pairs = ratio(self.times_ns, self.pairs_ns)["ratio"]
-        return f"{pairs:,.0f}" if pairs >= 9.95 else f"{pairs:.1f}"
+        return f"{pairs:,.{0 if pairs >= 10 else 1 if pairs >= 0.1 else 2}f}"
 
 
 class Runner:

@@ -183,6 +183,7 @@ def fenced(held: fencelock.Lease | fencelock.Leases, commands: int) -> Operation
     import redis
 
     data = turn.enter_context(redis.Redis.from_url(URL))
+    data.ping()  # Connects, so that this is not timed.
     return lambda: fencelock.fenced(data, held).run(*[("SET", "data", "1")] * commands)
 
 
@@ -195,6 +196,7 @@ def fenced_set(name: str, size: int) -> Operation:
     database = turn.enter_context(psycopg.connect(URL, autocommit=True))
     check = "SELECT fencelock.check(n, f) FROM unnest(%s::text[], %s::bigint[]) AS lease(n, f)"
     arguments = [[lease.name for lease in leases], [lease.fence for lease in leases]]
+    database.execute(check, arguments)  # A session's first call compiles the function.
     return lambda: database.execute(check, arguments)
 
 
