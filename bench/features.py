@@ -42,7 +42,8 @@ TURN_MS = 10
 WARM_UP_MS = {"listing": 200, "main": 1500, "transaction": 200}
 TURN_LIMIT_S = 30
 CASE_BUDGET_S = 0.8
-MAX_KUBERNETES_SIZE = 50
+MAX_SIZES = {"zookeeper": 200, "kubernetes": 50}
+"""These stores write to the disk for each lock, so larger sizes would take minutes."""
 QUICK_MAX_SIZE = 10
 
 
@@ -55,12 +56,12 @@ class Column:
         return self.store not in feature.lacking and self.language not in feature.lacking
 
     def limit(self, size: int) -> int:
-        return min(size, MAX_KUBERNETES_SIZE) if self.store == "kubernetes" else size
+        return min(size, MAX_SIZES.get(self.store, size))
 
     def title(self) -> str:
         if self.store == "redis":
             return f"Redis, {LANGUAGES[self.language]}"
-        limit = f", sizes up to {MAX_KUBERNETES_SIZE}" if self.store == "kubernetes" else ""
+        limit = f", sizes up to {MAX_SIZES[self.store]}" if self.store in MAX_SIZES else ""
         return STORES[self.store] + limit
 
 
