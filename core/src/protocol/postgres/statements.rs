@@ -90,7 +90,7 @@ pub(super) struct Call {
     /// Whether the call may reach the server after its connection was given up: it can't take a lock,
     /// not even from its holder by force, and can't prolong one.
     pub(super) may_arrive_late: bool,
-    /// Whether the call grants or ends a long lease, and so may share its wait for the disk.
+    /// Whether the call is likely to wait for the disk, and so takes part in the group commit.
     pub(super) is_durable: bool,
 }
 
@@ -112,6 +112,10 @@ impl Call {
 
     fn allow_late_arrival(self) -> Self {
         Self { may_arrive_late: true, ..self }
+    }
+
+    fn durable_if(self, is_durable: bool) -> Self {
+        Self { is_durable, ..self }
     }
 
     pub(super) fn is_release(&self) -> bool {
@@ -209,7 +213,8 @@ impl CommandBuilder {
         if let Some(old) = &claim.adopts {
             let values =
                 [name, text(&claim.token), ttl, label, text(&old.token), old.fence.to_string()];
-            return Call::unprepared("SELECT fencelock.adopt($1, $2, $3, $4, $5, $6)", values);
+            let call = Call::unprepared("SELECT fencelock.adopt($1, $2, $3, $4, $5, $6)", values);
+            return call.durable_if(true);
         }
         if let Some(old) = &claim.supersedes {
             let sql = "SELECT coalesce((SELECT fencelock.adopt($1, $2, $3, $4, k.token, k.fence) \
@@ -230,7 +235,7 @@ impl CommandBuilder {
         if !queues {
             call.values.extend([None, None]);
         }
-        Call { queues, is_durable: claim.all_claims().any(waits_for_disk), ..call }
+        Call { queues, ..call }.durable_if(claim.all_claims().any(waits_for_disk))
     }
 
     /// Polls claims, which must all be for the same lock.
@@ -243,8 +248,7 @@ impl CommandBuilder {
 
     pub(super) fn release(&self, claim: &Claim, fence: u64) -> Call {
         let values = [self.key(&claim.name), text(&claim.token), fence.to_string()];
-        Call { is_durable: waits_for_disk(claim), ..Call::new(RELEASE, values) }
-            .allow_late_arrival()
+        Call::new(RELEASE, values).durable_if(waits_for_disk(claim)).allow_late_arrival()
     }
 
     /// Releases leases with these fences, which must be in the order of their names.
@@ -256,7 +260,7 @@ impl CommandBuilder {
         let tokens = array(leases.clone().map(|(claim, _)| text(&claim.token)));
         let is_durable = leases.clone().any(|(claim, _)| waits_for_disk(claim));
         let fences = array(leases.map(|(_, fence)| fence));
-        Call { is_durable, ..Call::new(RELEASE_SET, [names, tokens, fences]) }.allow_late_arrival()
+        Call::new(RELEASE_SET, [names, tokens, fences]).durable_if(is_durable).allow_late_arrival()
     }
 
     /// Renews all of these leases by their tokens, or none. They must be in the order of their
@@ -276,7 +280,8 @@ impl CommandBuilder {
         let names = array(claims.iter().map(|claim| self.key(&claim.name)));
         let tokens = array(claims.iter().map(|claim| text(&claim.token)));
         let ttls = array(claims.iter().map(|claim| claim.ttl_ms));
-        Call::new(EXTEND, [names, tokens, array(fences.iter()), ttls, skip.to_string()]).urgent()
+        let call = Call::new(EXTEND, [names, tokens, array(fences.iter()), ttls, skip.to_string()]);
+        call.durable_if(claims.iter().any(|claim| waits_for_disk(claim))).urgent()
     }
 
     /// As [`extend`](Self::extend), for a lease whose fence is unknown. The server looks it up, and
