@@ -92,6 +92,22 @@ test("a holder may have more than 100 permits", async () => {
     assert.equal(await new MultiSemaphore(redis, "r", 200, 51, ONCE).tryAcquire(), false);
 });
 
+test("the number of requests does not grow with the permits", async () => {
+    const scriptCalls = async () => {
+        const counts = (await redis.info("commandstats")).matchAll(/^cmdstat_eval(?:sha)?:calls=(\d+)/gm);
+        return [...counts].reduce((sum, [, calls]) => sum + Number(calls), 0);
+    };
+    for (const options of [ONCE, LONG_TIMEOUT, { ...LONG_TIMEOUT, refreshInterval: 0 }]) {
+        const before = await scriptCalls();
+        const many = new MultiSemaphore(redis, "many", 200, 200, options);
+        await many.acquire();
+        await many.release();
+        // Four calls are enough. A login calls scripts too, and the client resends a request if the server stalls.
+        const calls = (await scriptCalls()) - before;
+        assert.ok(calls < 50, `${calls} calls of scripts`);
+    }
+});
+
 test("a wait for more permits than the limit does not block others", async () => {
     const abort = new AbortController();
     const impossible = new MultiSemaphore(redis, "s", 2, 3, LONG_TIMEOUT).acquire(abort.signal);

@@ -141,7 +141,7 @@ fn lock_not_rebuilt(_: &str, text: &str) -> String {
 }
 
 fn sharers_evictable(_: &str, text: &str) -> String {
-    replace(text, "if command == 'PEXPIRE' and count == 1", "if false and count == 1")
+    replace(text, "command == 'PEXPIRE' and record_of[key]", "false")
 }
 
 /// The bugs in the guard against eviction.

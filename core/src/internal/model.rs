@@ -94,12 +94,13 @@ pub struct Script {
 }
 
 /// Returns the scripts that the model checker runs.
-pub fn scripts() -> [Script; 20] {
+pub fn scripts() -> [Script; 22] {
     [
         ("acquire", scripts::acquire()),
         ("acquire_shared", scripts::acquire_shared()),
         ("acquire_fixed", scripts::acquire_fixed()),
         ("acquire_set", scripts::acquire_set()),
+        ("acquire_shared_set", scripts::acquire_shared_set()),
         ("expire", scripts::expire()),
         ("expire_set", scripts::expire_set()),
         ("admit", scripts::admit()),
@@ -107,6 +108,7 @@ pub fn scripts() -> [Script; 20] {
         ("release", scripts::release()),
         ("release_set", scripts::release_set()),
         ("release_shared", scripts::release_shared()),
+        ("release_shared_set", scripts::release_shared_set()),
         ("force_release", scripts::force_release()),
         ("cancel", scripts::cancel()),
         ("extend", scripts::extend()),

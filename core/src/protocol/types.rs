@@ -81,8 +81,8 @@ pub struct Claim {
     pub grant: Option<Arc<Restorable>>,
     /// Set if the waiter polls more slowly than usual.
     pub pace: Option<PollPace>,
-    /// The claims on further exclusive locks that an attempt requests in the same step, in order.
-    /// Any other request ignores them.
+    /// The claims on further locks that an attempt requests in the same step, in order. They may have
+    /// any mode, and only claims on slots may repeat a name. Any other request ignores them.
     pub further_claims: Option<Arc<Vec<Arc<Claim>>>>,
 }
 

@@ -67,12 +67,7 @@ impl Stage {
 
     /// How many scripts clients have called, by their hash or with their text.
     pub(crate) fn script_calls(&self) -> u64 {
-        let stats: String = self.query("INFO commandstats");
-        let called = |line: &&str| {
-            ["cmdstat_evalsha:", "cmdstat_eval:"].iter().any(|name| line.starts_with(name))
-        };
-        let count = |line: &str| line.split(['=', ',']).nth(1)?.parse::<u64>().ok();
-        stats.lines().filter(called).filter_map(count).sum()
+        script_calls_in(&self.query::<String>("INFO commandstats"))
     }
 
     /// Returns the result of `work`, and how many scripts were called meanwhile. The script in a
@@ -320,4 +315,13 @@ pub(crate) fn assert_interrupted_acquire_is_cancelled(client: &Client, server: &
     // The acquire was already sent, so the server runs it and then the cancel.
     eventually("nobody holds the lock", || free(server));
     client.lock("a").ttl(LONG_TTL).acquire().unwrap().release().unwrap();
+}
+
+/// The number of script calls in a reply to `INFO commandstats`.
+pub(crate) fn script_calls_in(stats: &str) -> u64 {
+    let called = |line: &&str| {
+        ["cmdstat_evalsha:", "cmdstat_eval:"].iter().any(|name| line.starts_with(name))
+    };
+    let count = |line: &str| line.split(['=', ',']).nth(1)?.parse::<u64>().ok();
+    stats.lines().filter(called).filter_map(count).sum()
 }

@@ -12,7 +12,7 @@ use crate::default_pause::MEMO;
 use crate::either::{Kind, on_both_clients};
 use crate::proxy::{self, Action};
 use crate::recovery_pause::{periodic_job, take};
-use crate::{acl, several};
+use crate::{acl, several, shared_sets};
 
 const LIMIT: &str = "1gb";
 const DAY_MS: i64 = 86_400_000;
@@ -73,7 +73,9 @@ fn take_each_kind(client: &Client) -> Vec<Lease> {
     ];
     let set = several::set(client, "b c").acquire().unwrap();
     let adopted = client.lock("adopted").ttl(LONG_TTL).adopt(&detached).unwrap();
-    locks.map(take).into_iter().chain(set).chain([adopted]).collect()
+    // The second set joins the holders of the first.
+    let [shared, joined] = [(); 2].map(|()| shared_sets::set(client, "d:r e:2").acquire().unwrap());
+    locks.map(take).into_iter().chain(set).chain(shared).chain(joined).chain([adopted]).collect()
 }
 
 /// The keys of locks that have no expiry.
@@ -119,6 +121,20 @@ fn every_kind_of_lease_outlasts_eviction() {
         assert_eq!(lasting_keys(&stage), [""; 0]);
         assert!(leases.iter().all(|lease| is_free(&rival, lease.name())));
     }
+}
+
+#[test]
+fn the_release_of_a_shared_set_is_final_and_spares_the_other_holders() {
+    let stage = volatile();
+    let client = connect(&stage.url());
+    let [first, second] = [(); 2].map(|()| shared_sets::set(&client, "a:r b:2").acquire().unwrap());
+    evict(&stage.server);
+    first.release().unwrap();
+    evict(&stage.server);
+    assert_eq!(shared_sets::holder_counts(&client, "a b"), [1, 1]);
+    second.release().unwrap();
+    client.close();
+    assert_eq!(lasting_keys(&stage), [""; 0]);
 }
 
 #[test]

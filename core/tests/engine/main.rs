@@ -55,6 +55,7 @@ mod resp2;
 mod resumption;
 mod scripts;
 mod several;
+mod shared_sets;
 mod tls;
 mod tls_chains;
 mod transactions;

@@ -56,6 +56,7 @@
 //! | reclaim | restores only in the pause, never after a release, and hands nothing on in it | `reclaim::*` |
 //! | supersede | spares a newer marker | `adopt::a_late_marker_does_not_replace_a_newer_one` |
 //! | acquire_set | all or none ⚔; passes no waiter ⚔; repeated; the fast path keeps a greater fence ⚔ | `sets::*` |
+//! | acquire_shared_set | counts its own claims on one lock ⚔; repeated; undoes its grants if no fence is left | `sets::*` |
 //! | bundles | as acquire and release | `bundles::*` |
 //! | inspect |  | `holding::inspect_reports_the_state_and_changes_nothing` |
 //! | all | foreign holders | `holding::foreign_holders_are_recognized_and_left_alone` |

@@ -176,7 +176,7 @@ impl Redis {
             self.note_fixed_hand_overs(io, &name, keys, arguments);
         }
         match &*name {
-            "release_set" => io.tally.count("set: a part was released"),
+            "release_set" | "release_shared_set" => io.tally.count("set: a part was released"),
             "expire_set" => io.tally.count("set: a part was changed by its tokens"),
             _ => {}
         }

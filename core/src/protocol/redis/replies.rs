@@ -177,6 +177,9 @@ pub(super) fn read_attempt(claim: &Claim, exchange: Exchange, reply: &Reply) -> 
             let grants: Option<Vec<_>> = grants.chunks(2).map(read_grant).collect();
             grants.filter(|grants| (1..=count).contains(&grants.len())).map(SetAnswer::Granted)
         }
+        Some([word, grants @ ..]) if word.text() == Some("holders") => {
+            read_shared_grants(claim, exchange, grants).map(SetAnswer::Granted)
+        }
         _ => return read_acquire(claim, exchange, reply).map(Response::Attempt),
     };
     answer.map(Response::Set).ok_or_else(|| unparsable_reply("acquire").maybe_done())
@@ -196,6 +199,17 @@ fn read_quick_grants(
     Some((0..=claim.further_claims().len() as u64).map(grant).collect())
 }
 
+/// Reads the fence and the slot of each claim that a set with readers or slots was granted.
+fn read_shared_grants(
+    first: &Claim,
+    exchange: Exchange,
+    grants: &[Reply],
+) -> Option<Vec<(Granted, Moment)>> {
+    let mut claims = first.all_claims();
+    let read = |pair| Some((read_grant(pair)?, exchange.valid_until(claims.next()?.ttl())));
+    grants.chunks(2).map(read).collect::<Option<Vec<_>>>().filter(|grants| !grants.is_empty())
+}
+
 /// Reads the reply to an acquire.
 ///
 /// # Errors
@@ -209,7 +223,7 @@ pub fn read_acquire(claim: &Claim, exchange: Exchange, reply: &Reply) -> Result<
         }
         let parts = reply.list()?;
         Some(match parts.first()?.text()? {
-            "held" => exchange.granted(claim, read_grant(parts)?),
+            "held" => exchange.granted(claim, read_grant(&parts[1..])?),
             "fixed" => Answer::Granted {
                 grant: Granted::alone(parts.get(1)?.unsigned()?),
                 valid_until: exchange.held_until(parts.get(2)?.int()?)?,
@@ -236,10 +250,10 @@ pub fn read_acquire(claim: &Claim, exchange: Exchange, reply: &Reply) -> Result<
     read().ok_or_else(|| unparsable_reply("acquire").maybe_done())
 }
 
-/// Reads `held <fence> <slot>`.
+/// Reads `<fence> <slot>`.
 fn read_grant(parts: &[Reply]) -> Option<Granted> {
-    let slot = parts.get(2)?.unsigned()?;
-    Some(Granted::new(parts.get(1)?.unsigned()?, u16::try_from(slot).ok()?))
+    let slot = parts.get(1)?.unsigned()?;
+    Some(Granted::new(parts.first()?.unsigned()?, u16::try_from(slot).ok()?))
 }
 
 /// Reads the reply to a poll, which has one for each of its claims.
@@ -262,7 +276,7 @@ pub fn read_poll(
             .map(|(claim, state)| {
                 let state = state.list()?;
                 Some(match state.first()?.text()? {
-                    "held" => exchange.granted(claim, read_grant(state)?),
+                    "held" => exchange.granted(claim, read_grant(&state[1..])?),
                     "queued" => {
                         let timing =
                             exchange.poll_timing(state.get(1)?.unsigned()?, remaining, foreign);

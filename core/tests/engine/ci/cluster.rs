@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use fencelock::blocking::{Client, Lease};
-use fencelock::{ClientOptions, Error, ErrorKind, LossReason};
+use fencelock::{ClientOptions, Error, ErrorKind, LockSettings, LossReason};
 use fencelock_testserver::{TestCluster, TestServer};
 
 use crate::common::{FAILING_WAIT, HANG_LIMIT, LONG_TTL, eventually};
-use crate::several;
+use crate::{several, shared_sets};
 
 fn connect(url: &str) -> Client {
     Client::connect(url).unwrap()
@@ -426,4 +426,34 @@ fn a_set_is_atomic_in_one_slot_and_works_across_slots() {
 
     let _leases = several::set(&client, "a b c d {t}a").acquire().unwrap();
     assert_eq!(several::held(&client, "a b c d {t}a"), "a b c d {t}a");
+}
+
+#[test]
+fn a_set_of_readers_and_slots_works_in_one_hash_slot_and_across_them() {
+    let cluster = TestCluster::start(3, 0);
+    shared_sets::assert_mixed_set_waits_in_name_order(&format!("{}?prefix=%7Bp%7D", cluster.url()));
+    shared_sets::assert_mixed_set_waits_in_name_order(&cluster.url());
+}
+
+#[test]
+fn permits_take_one_request_although_their_collector_has_another_hash_slot() {
+    let cluster = TestCluster::start(3, 0);
+    let client = connect(&cluster.url());
+    let mut owner = cluster.owner_of(cluster.slot_of("pool")).connection();
+    let mut script_calls = || {
+        let stats: String = redis::cmd("INFO").arg("commandstats").query(&mut owner).unwrap();
+        crate::common::script_calls_in(&stats)
+    };
+    let before = script_calls();
+    let permits = shared_sets::permits(&client, 300, 300);
+    let drop_in = LockSettings {
+        ttl: Some(LONG_TTL),
+        outage: Some(Duration::ZERO),
+        ..LockSettings::default()
+    };
+    let collector = client.lock("collector").settings(&drop_in);
+    let leases = client.lock_all([collector].into_iter().chain(permits)).acquire();
+    leases.unwrap().release().unwrap();
+    // A login calls scripts too, and the client resends a request if the server stalls.
+    assert!(script_calls() - before < 100);
 }

@@ -375,6 +375,8 @@ fn the_scripts_are_named_by_their_hash() {
         lua::extend_shared(),
         lua::admit(),
         lua::release_set(),
+        lua::acquire_shared_set(),
+        lua::release_shared_set(),
         lua::expire_set(),
     ] {
         let loaded =

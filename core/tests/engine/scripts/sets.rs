@@ -1,4 +1,4 @@
-//! `acquire_set`, on the lock `first` and then the stage's own.
+//! `acquire_set` and `acquire_shared_set`, on the lock `first` and then the stage's own.
 
 use redis::{RedisResult, Value};
 
@@ -53,4 +53,44 @@ fn a_lock_without_fences_left_undoes_the_earlier_grants() {
     stage.set_record("9007199254740991 1000 old");
     assert_eq!(attempt(&stage).unwrap_err().code(), Some("FENCELIMIT"));
     assert_eq!(stage.send::<i64>("EXISTS first L"), 0);
+}
+
+/// Requests the lock `first` as a writer, two slots of `pool`, and the stage's own lock as a reader.
+fn shared_attempt(stage: &Stage) -> RedisResult<Vec<String>> {
+    let mut command = redis::cmd("EVAL");
+    command.arg(&lua::acquire_shared_set().plain.source).arg(24);
+    for lock in ["first", "pool", "pool"] {
+        command
+            .arg(lock)
+            .arg(&["f", "q", "w", "h", "i"].map(|side| format!("{{{lock}}}:fl:{side}")));
+    }
+    command.arg(&stage.keys());
+    for token in ["fl1-a", "fl1-b:2", "fl1-c:2", "fl1-d:r"] {
+        command.arg(format!("{token} {TTL} a label"));
+    }
+    stage.call(command.arg("")).map(|reply: Value| redis::from_redis_value(reply).unwrap())
+}
+
+#[test]
+fn a_repeated_request_gets_the_same_slots() {
+    let stage = Stage::new();
+    let granted = shared_attempt(&stage).unwrap();
+    assert_eq!([0, 4, 6].map(|at| &*granted[at]), ["holders", "0", "1"]);
+    assert_eq!(shared_attempt(&stage).unwrap(), granted);
+}
+
+#[test]
+fn a_lock_without_fences_left_undoes_the_earlier_slots() {
+    let stage = Stage::new();
+    stage.set_record("9007199254740991 1000 old");
+    assert_eq!(shared_attempt(&stage).unwrap_err().code(), Some("FENCELIMIT"));
+    assert_eq!(stage.send::<i64>("EXISTS first pool {pool}:fl:h L"), 0);
+}
+
+#[test]
+fn a_set_that_finds_room_for_only_some_of_its_slots_takes_nothing() {
+    let stage = Stage::new();
+    stage.send::<()>("SET pool fl1-other:2 PX 60000");
+    assert_eq!(shared_attempt(&stage).unwrap(), ["taken", "2"]);
+    assert_eq!(stage.send::<i64>("EXISTS first {pool}:fl:h L"), 0);
 }

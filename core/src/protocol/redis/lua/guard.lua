@@ -95,10 +95,13 @@ local function sweep()
   end
 end
 
+-- The record f of each lock of the script, by its keys h and i.
+local record_of = {}
+
 -- The scripts for readers and slots give h and i an expiry. Leave it out, if the ledger accepts the lock.
 local function call_without_expiry(command, key, ...)
-  if command == 'PEXPIRE' and count == 1 and (key == side_key(KEYS[2], 'h') or key == side_key(KEYS[2], 'i'))
-    and call('PTTL', key) == -1 and type(redis.pcall('ZADD', LEDGER, integer(clock() + ...), KEYS[2])) == 'number' then
+  local F = command == 'PEXPIRE' and record_of[key]
+  if F and call('PTTL', key) == -1 and type(redis.pcall('ZADD', LEDGER, integer(clock() + ...), F)) == 'number' then
     return 1
   end
   if key == nil then return call(command) end
@@ -113,7 +116,9 @@ end
 local ends_before, has_kept = {}, false
 for i = 1, count do
   local at = (i - 1) * step + 1
-  local ran, ends = pcall(rebuild, KEYS[at], KEYS[at + offset])
+  local F = KEYS[at + offset]
+  record_of[side_key(F, 'h')], record_of[side_key(F, 'i')] = F, F
+  local ran, ends = pcall(rebuild, KEYS[at], F)
   ends_before[i] = ran and ends
 end
 local reply = run_guarded(setmetatable({call = call_without_expiry}, {__index = redis}))

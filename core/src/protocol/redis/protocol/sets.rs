@@ -4,28 +4,34 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::{
-    COMMAND_CAPACITY, Call, Claim, Command, CommandBuilder, ExpiryRequest, PushMode, Script,
-    WatermarkKey, WatermarkScope, add_side_keys, expire_action, expire_limit, requested_ms,
-    scripts, with_expire_flags,
+    ALL_KEYS, COMMAND_CAPACITY, Call, Claim, Command, CommandBuilder, ExpiryRequest, Mode,
+    PushMode, Script, WatermarkKey, WatermarkScope, add_keys, add_side_keys, expire_action,
+    expire_limit, requested_ms, scripts, with_expire_flags,
 };
 use crate::protocol::redis::correlation::CorrelationId;
 use crate::protocol::redis::slots::slot_of;
 
-/// About how many bytes each lock adds to a command, with its four keys and its token. The estimate
+/// About how many bytes each key adds to a command, with its share of the arguments. The estimate
 /// only sizes the buffer.
-const BYTES_PER_LOCK: usize = 192;
+const BYTES_PER_KEY: usize = 48;
 
-/// The value that a lock with a fixed expiry stores; empty for a lease.
-fn value_of(claim: &Claim) -> &[u8] {
-    claim.fixed.as_ref().map_or(&[], |fixed| fixed.value.as_bytes())
+/// The value that a lock with a fixed expiry stores; `None` for a lease.
+fn value_of(claim: &Claim) -> Option<&[u8]> {
+    claim.fixed.as_ref().map(|fixed| fixed.value.as_bytes())
+}
+
+/// Whether the claim is for a reader or a slot, so that a script needs the keys of shared holders.
+fn may_share(claim: &Claim) -> bool {
+    claim.token.mode() != Mode::Exclusive
 }
 
 impl CommandBuilder {
-    /// Whether one script can reach both locks. That is so if they share a watermark, as one is
-    /// only shared by keys that are known to be on one server.
+    /// Whether one script can reach both locks. That is so for slots of one lock, and if the locks
+    /// share a watermark, as one is only shared by keys that are known to be on one server.
     pub(crate) fn shares_server(&self, lock: &str, other: &str) -> bool {
         match self.watermark {
             _ if self.refuses_sets => false,
+            _ if lock == other => true,
             WatermarkScope::None => self.is_proved_by_name,
             WatermarkScope::Server => true,
             WatermarkScope::Slot => slot_of(&self.key_of(lock)) == slot_of(&self.key_of(other)),
@@ -43,26 +49,59 @@ impl CommandBuilder {
     /// so that the script can pass all locks and all queues to one command.
     fn set_call<'a>(&self, script: &'static Script, names: impl Iterator<Item = &'a str>) -> Call {
         let locks: Vec<Cow<'_, str>> = names.map(|name| self.key_of(name)).collect();
-        let has_watermark = self.watermark != WatermarkScope::None;
-        let capacity = COMMAND_CAPACITY + BYTES_PER_LOCK * locks.len();
-        let mut command = Command::with_capacity("EVALSHA", capacity);
-        command.arg(&script.marked.sha1).number(4 * locks.len() as u64 + u64::from(has_watermark));
+        let mut call = self.begin_set_call(script, &locks, 4);
         for lock in &locks {
-            command.arg(&**lock);
+            call.command.arg(&**lock);
         }
         for suffix in ["q", "f", "w"] {
             for lock in &locks {
-                add_side_keys(&mut command, lock, suffix);
+                add_side_keys(&mut call.command, lock, suffix);
             }
         }
-        self.watermark.add_key(&mut command, &self.prefix, locks.first().map_or("", |lock| lock));
+        self.with_set_watermark(call, &locks)
+    }
+
+    /// As [`set_call`](Self::set_call), with all keys of one lock after another.
+    fn shared_set_call<'a>(
+        &self,
+        script: &'static Script,
+        names: impl Iterator<Item = &'a str>,
+    ) -> Call {
+        let locks: Vec<Cow<'_, str>> = names.map(|name| self.key_of(name)).collect();
+        let mut call = self.begin_set_call(script, &locks, 1 + ALL_KEYS.len());
+        for lock in &locks {
+            add_keys(&mut call.command, lock, ALL_KEYS);
+        }
+        self.with_set_watermark(call, &locks)
+    }
+
+    fn begin_set_call(
+        &self,
+        script: &'static Script,
+        locks: &[Cow<'_, str>],
+        keys_per_lock: usize,
+    ) -> Call {
+        let has_watermark = self.watermark != WatermarkScope::None;
+        let capacity = COMMAND_CAPACITY + BYTES_PER_KEY * keys_per_lock * locks.len();
+        let mut command = Command::with_capacity("EVALSHA", capacity);
+        let key_count = keys_per_lock * locks.len() + usize::from(has_watermark);
+        command.arg(&script.marked.sha1).number(key_count as u64);
         let watermark = if has_watermark { WatermarkKey::Present } else { WatermarkKey::Absent };
         Call { watermark, ..Call::new(script, command) }
+    }
+
+    fn with_set_watermark(&self, mut call: Call, locks: &[Cow<'_, str>]) -> Call {
+        let first = locks.first().map_or("", |lock| lock);
+        self.watermark.add_key(&mut call.command, &self.prefix, first);
+        call
     }
 
     /// Takes the locks of a claim and of its further claims. The other arguments are as for
     /// [`acquire`](Self::acquire).
     pub(super) fn acquire_set(&self, first: &Claim, queue: bool, mode: PushMode) -> Call {
+        if first.all_claims().any(may_share) {
+            return self.acquire_shared_set(first, queue, mode);
+        }
         let names = first.all_claims().map(|claim| &*claim.name);
         let mut call = self.set_call(scripts::acquire_set(), names);
         call.correlation_id = CorrelationId::Owner(first.token);
@@ -81,17 +120,38 @@ impl CommandBuilder {
         };
         let count = 1 + first.further_claims().len();
         let ttl_count = if first.all_claims().all(is_alike) { 1 } else { count };
-        call.command.arg(value_of(first)).number(ttl_count as u64);
+        call.command.arg(value_of(first).unwrap_or_default()).number(ttl_count as u64);
         for claim in first.all_claims().take(ttl_count) {
             call.command.number(requested_ms(claim)).arg(&*claim.label);
         }
         self.with_retention(call, count + 3 + 2 * ttl_count)
     }
 
-    /// Releases exclusive leases that [share a server](Self::shares_server), in their order.
+    fn acquire_shared_set(&self, first: &Claim, queue: bool, mode: PushMode) -> Call {
+        let names = first.all_claims().map(|claim| &*claim.name);
+        let mut call = self.shared_set_call(scripts::acquire_shared_set(), names);
+        // One argument for each claim keeps a full set within ElastiCache Serverless's 3,999.
+        for claim in first.all_claims() {
+            let mut digits = itoa::Buffer::new();
+            let ttl = digits.format(claim.ttl_ms);
+            call.command.joined_arg(&[&claim.token.reveal(), " ", ttl, " ", &claim.label]);
+        }
+        if queue {
+            self.add_place(&mut call, first, mode);
+        } else {
+            call.command.arg("");
+        }
+        self.with_retention(call, 2 + first.further_claims().len())
+    }
+
+    /// Releases leases that [share a server](Self::shares_server), in their order.
     pub fn release_set(&self, claims: &[Arc<Claim>]) -> Call {
-        let mut call =
-            self.set_call(scripts::release_set(), claims.iter().map(|claim| &*claim.name));
+        let names = claims.iter().map(|claim| &*claim.name);
+        let mut call = if claims.iter().any(|claim| may_share(claim)) {
+            self.shared_set_call(scripts::release_shared_set(), names)
+        } else {
+            self.set_call(scripts::release_set(), names)
+        };
         for claim in claims {
             call.command.arg(claim.token.as_bytes());
         }
