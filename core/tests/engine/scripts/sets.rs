@@ -55,7 +55,7 @@ fn a_lock_without_fences_left_undoes_the_earlier_grants() {
     assert_eq!(stage.send::<i64>("EXISTS first L"), 0);
 }
 
-/// Requests the lock `first` as a writer, and then two of three slots of `pool`, and the stage's own lock.
+/// Requests the lock `first` as a writer, two slots of `pool`, and the stage's own lock as a reader.
 fn shared_attempt(stage: &Stage) -> RedisResult<Vec<String>> {
     let mut command = redis::cmd("EVAL");
     command.arg(&lua::acquire_shared_set().plain.source).arg(24);
@@ -65,7 +65,7 @@ fn shared_attempt(stage: &Stage) -> RedisResult<Vec<String>> {
             .arg(&["f", "q", "w", "h", "i"].map(|side| format!("{{{lock}}}:fl:{side}")));
     }
     command.arg(&stage.keys());
-    for token in ["fl1-a", "fl1-b:3", "fl1-c:3", "fl1-d:r"] {
+    for token in ["fl1-a", "fl1-b:2", "fl1-c:2", "fl1-d:r"] {
         command.arg(format!("{token} {TTL} a label"));
     }
     stage.call(command.arg("")).map(|reply: Value| redis::from_redis_value(reply).unwrap())
@@ -85,4 +85,12 @@ fn a_lock_without_fences_left_undoes_the_earlier_slots() {
     stage.set_record("9007199254740991 1000 old");
     assert_eq!(shared_attempt(&stage).unwrap_err().code(), Some("FENCELIMIT"));
     assert_eq!(stage.send::<i64>("EXISTS first pool {pool}:fl:h L"), 0);
+}
+
+#[test]
+fn a_set_that_finds_room_for_only_some_of_its_slots_takes_nothing() {
+    let stage = Stage::new();
+    stage.send::<()>("SET pool fl1-other:2 PX 60000");
+    assert_eq!(shared_attempt(&stage).unwrap(), ["taken", "2"]);
+    assert_eq!(stage.send::<i64>("EXISTS first {pool}:fl:h L"), 0);
 }
