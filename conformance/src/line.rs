@@ -5,8 +5,10 @@
 //! message.
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Write};
+use std::fmt;
 use std::time::Duration;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 /// The `key=value` words of a line, decoded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -192,16 +194,16 @@ impl fmt::Display for Message {
 
 /// Percent-encodes every byte except letters, digits and `-_.:/,+*`.
 pub fn encode(value: &str) -> String {
-    let mut out = String::with_capacity(value.len());
-    for byte in value.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-_.:/,+*".contains(&byte) {
-            out.push(char::from(byte));
-        } else {
-            // Writing to a String cannot fail.
-            let _ = write!(out, "%{byte:02X}");
-        }
-    }
-    out
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'_')
+        .remove(b'.')
+        .remove(b':')
+        .remove(b'/')
+        .remove(b',')
+        .remove(b'+')
+        .remove(b'*');
+    utf8_percent_encode(value, ESCAPED).to_string()
 }
 
 /// Undoes [`encode`].
@@ -211,20 +213,12 @@ pub fn encode(value: &str) -> String {
 /// Fails if the value is not percent-encoded UTF-8.
 pub fn decode(value: &str) -> Result<String, String> {
     let malformed = || format!("{value:?} is not percent-encoded UTF-8");
-    let mut out = Vec::with_capacity(value.len());
-    let mut rest = value.as_bytes();
-    while let Some((&byte, tail)) = rest.split_first() {
-        rest = tail;
-        if byte != b'%' {
-            out.push(byte);
-            continue;
-        }
-        let digits = tail.get(..2).and_then(|two| std::str::from_utf8(two).ok());
-        let code = digits.and_then(|two| u8::from_str_radix(two, 16).ok());
-        out.push(code.ok_or_else(malformed)?);
-        rest = &tail[2..];
+    let decoded = percent_decode_str(value).decode_utf8().map_err(|_| malformed())?;
+    // Each escape shortens the value by two bytes, and the crate leaves a stray `%` as it is.
+    if decoded.len() + 2 * value.matches('%').count() != value.len() {
+        return Err(malformed());
     }
-    String::from_utf8(out).map_err(|_| malformed())
+    Ok(decoded.into_owned())
 }
 
 #[cfg(test)]

@@ -182,7 +182,7 @@ pub use base::options::{LockSettings, OptionValue};
 #[doc(hidden)]
 pub use base::shown_names::has_password;
 #[doc(hidden)]
-pub use base::time_text::split_time;
+pub use base::time_text::parse_time;
 pub use base::tls::{Pem, TlsVersion};
 pub use base::url::{URL_VARIABLE, resolve_url};
 #[doc(hidden)]

@@ -5,13 +5,8 @@ use std::time::Duration;
 
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     let has_unit = text.contains(|letter: char| letter.is_ascii_alphabetic());
-    let parts = if has_unit { fencelock::split_time(text) } else { Some(vec![(text, 1000)]) };
-    let add = |sum: Duration, (number, unit_ms): (&str, u32)| {
-        let seconds = number.parse::<f64>().ok()? * (f64::from(unit_ms) / 1000.0);
-        sum.checked_add(Duration::try_from_secs_f64(seconds).ok()?)
-    };
-    let time = parts.and_then(|parts| parts.into_iter().try_fold(Duration::ZERO, add));
-    time.ok_or_else(|| {
+    let unit = if has_unit { "" } else { "s" };
+    fencelock::parse_time(&format!("{text}{unit}")).ok_or_else(|| {
         format!("{text:?} is not a time; write 30s, 5m, 1h30m, 500ms, or a number of seconds")
     })
 }

@@ -1,8 +1,9 @@
 //! The functions that the host calls. `README.md` documents each.
 #![expect(unsafe_code, reason = "names that are not mangled count as unsafe")]
 
-use fencelock::portable::{self, Group, Handshake, SetEnd, json};
+use fencelock::portable::{self, Group, Handshake, SetEnd};
 use fencelock::{Credentials, TokenAction, fenced};
+use serde_json::{Value, json};
 
 use crate::fenced::Holder;
 use crate::input::{Input, millis, text};
@@ -123,8 +124,8 @@ export! {
     }
     fn set_losses(set: u32, now: f64) -> *const Record {
         let losses = with_client(|client, _| client.set_losses(set, moment(now)));
-        let pairs = losses.iter().map(|&(index, reason)| format!("[{index},{}]", reason as u32));
-        respond_with_text(Some(Ok(json::list(pairs))))
+        let pairs = losses.iter().map(|&(index, reason)| json!([index, reason as u32]));
+        respond_with_text(Some(Ok(pairs.collect::<Value>().to_string())))
     }
     fn release_set(set: u32, call: u32, end: u32, within: f64, now: f64) {
         let end = match end { 0 => SetEnd::Release, 1 => SetEnd::Leave, _ => SetEnd::Drop };

@@ -3,13 +3,13 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use fencelock::portable::json::Object;
 use fencelock::portable::{Client, Group, Lock, closed, series_as_json};
 use fencelock::{Error, ExpirySupport, Result};
+use serde_json::json;
 
 use crate::host::install_panic_hook;
 use crate::hosted::HostedClient;
-use crate::records::{Outcome, Record, Records, kind, tls_as_json};
+use crate::records::{Outcome, Record, Records, kind, tls_as_json, without_nulls};
 use crate::time::{Clocks, moment, ms};
 use crate::{fenced, log};
 
@@ -126,16 +126,17 @@ impl Instance {
                 ExpirySupport::Lease => "lease",
                 ExpirySupport::Session => "session",
             };
-            let about = Object::new()
-                .raw("number", hosted.number)
-                .text("server", &client.server())
-                .text("prefix", client.prefix())
-                .text("expiries", expiries)
-                .maybe("tls", client.tls().map(|tls| tls_as_json(tls, "")))
-                .maybe("shared", client.is_in_process().then_some(true));
+            let about = without_nulls(json!({
+                "number": hosted.number,
+                "server": client.server(),
+                "prefix": client.prefix(),
+                "expiries": expiries,
+                "tls": client.tls().map(|tls| tls_as_json(tls, "")),
+                "shared": client.is_in_process().then_some(true),
+            }));
             self.selected = self.clients.len();
             self.clients.push(hosted);
-            (kind::TOLD, about.end())
+            (kind::TOLD, about.to_string())
         });
         self.respond(made)
     }

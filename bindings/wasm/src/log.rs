@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use fencelock::log_forwarder::{Fields, Forwarder, rank};
-use fencelock::portable::json::{Object, list, quoted};
+use serde_json::json;
 use tracing::Level;
 
 /// The least severe rank that the host gets: 1 errors, to 5 everything.
@@ -20,9 +20,7 @@ const MAX_RECORDS: usize = 1000;
 /// Installs the subscriber that buffers records.
 pub(crate) fn begin() {
     let sink = |level: Level, message: String, fields: Fields| {
-        let fields =
-            fields.iter().map(|(name, value)| format!("[{},{}]", quoted(name), quoted(value)));
-        let text = Object::new().text("message", &message).raw("fields", list(fields)).end();
+        let text = json!({ "message": message, "fields": fields }).to_string();
         LINES.with_borrow_mut(|lines| {
             if lines.len() < MAX_RECORDS {
                 lines.push((rank(level), text));

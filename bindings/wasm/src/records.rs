@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use fencelock::Error;
 use fencelock::portable::{Address, Client, Event, Holder, HostTls, Inspection, Step};
-
-use fencelock::portable::json::{Object, list, quoted};
+use serde_json::{Value, json};
 
 /// One event for the host, 32 bytes.
 #[repr(C)]
@@ -117,11 +116,12 @@ impl Records {
             Event::Connect { connection, place, is_private } => {
                 let skip = client.addresses_to_skip(connection);
                 let address = address_as_json(&place, skip, tls.filter(|_| is_private));
-                return self.add(Record::new(kind::CONNECT, connection), address);
+                return self.add(Record::new(kind::CONNECT, connection), address.to_string());
             }
             Event::StartTls { connection, host } => {
                 let Some(tls) = tls else { unreachable!("a protocol starts TLS without settings") };
-                return self.add(Record::new(kind::START_TLS, connection), tls_as_json(tls, &host));
+                let settings = tls_as_json(tls, &host);
+                return self.add(Record::new(kind::START_TLS, connection), settings.to_string());
             }
             Event::Close(connection) => Record::new(kind::CLOSE, connection),
             Event::Reset(connection) => {
@@ -144,16 +144,17 @@ impl Records {
             Event::Failed { call, error } => {
                 self.add_error(call, &error);
                 if let Some(holder) = error.holder() {
-                    self.add(Record::new(kind::HOLDER, call), holder_as_json(holder));
+                    self.add(Record::new(kind::HOLDER, call), holder_as_json(holder).to_string());
                 }
                 return;
             }
             Event::Told { call, inspection } => {
-                return self.add(Record::new(kind::TOLD, call), inspection_as_json(&inspection));
+                let lock = inspection_as_json(&inspection);
+                return self.add(Record::new(kind::TOLD, call), lock.to_string());
             }
             Event::Listed { call, locks } => {
-                let text = list(locks.iter().map(inspection_as_json));
-                return self.add(Record::new(kind::TOLD, call), text);
+                let locks: Value = locks.iter().map(inspection_as_json).collect();
+                return self.add(Record::new(kind::TOLD, call), locks.to_string());
             }
             Event::Lost { lease, reason } => {
                 Record { detail: reason as u32, ..Record::new(kind::LOST, lease) }
@@ -166,59 +167,60 @@ impl Records {
     }
 }
 
-fn address_as_json(place: &Address, skip: usize, tls: Option<&HostTls>) -> String {
-    let object = match place {
-        Address::Host((host, port)) => Object::new().text("host", host).raw("port", port),
-        Address::Socket(path) => Object::new().text("path", path),
-    };
-    let host = match place {
-        Address::Host((host, _)) => host,
-        Address::Socket(_) => "",
-    };
-    let object = object.maybe("skip", (skip > 0).then(|| skip.to_string()));
-    object.maybe("tls", tls.map(|tls| tls_as_json(tls, host))).end()
+/// Removes an object's members that are `null`, as hosts expect an unset member to be absent.
+pub(crate) fn without_nulls(mut object: Value) -> Value {
+    if let Some(members) = object.as_object_mut() {
+        members.retain(|_, value| !value.is_null());
+    }
+    object
 }
 
-pub(crate) fn tls_as_json(tls: &HostTls, host: &str) -> String {
-    let pem = |pem: &Option<Vec<u8>>| pem.as_ref().map(|pem| quoted(&String::from_utf8_lossy(pem)));
+fn address_as_json(place: &Address, skip: usize, tls: Option<&HostTls>) -> Value {
+    let skip = (skip > 0).then_some(skip);
+    let tls_for = |host| tls.map(|tls| tls_as_json(tls, host));
+    without_nulls(match place {
+        Address::Host((host, port)) => {
+            json!({ "host": host, "port": port, "skip": skip, "tls": tls_for(host) })
+        }
+        Address::Socket(path) => json!({ "path": path, "skip": skip, "tls": tls_for("") }),
+    })
+}
+
+pub(crate) fn tls_as_json(tls: &HostTls, host: &str) -> Value {
     let verify = match (tls.accept_invalid, tls.checks_name) {
         (true, _) => "none",
         (false, false) => "chain",
         (false, true) => "full",
     };
-    Object::new()
-        .text("verify", verify)
-        .text("server_name", tls.server_name.as_deref().unwrap_or(host))
-        .text("min_version", if tls.only_1_3 { "1.3" } else { "1.2" })
-        .maybe("ca", pem(&tls.ca))
-        .maybe("cert", pem(&tls.cert))
-        .maybe("key", pem(&tls.key))
-        .maybe("max_version", tls.only_1_2.then(|| quoted("1.2")))
-        .maybe("alpn", tls.alpn.map(quoted))
-        .maybe("no_sni", (!tls.sends_name).then_some(true))
-        .maybe("accept_invalid", tls.is_check_waived.then_some(true))
-        .end()
+    without_nulls(json!({
+        "verify": verify,
+        "server_name": tls.server_name.as_deref().unwrap_or(host),
+        "min_version": if tls.only_1_3 { "1.3" } else { "1.2" },
+        "ca": tls.ca.as_deref().map(String::from_utf8_lossy),
+        "cert": tls.cert.as_deref().map(String::from_utf8_lossy),
+        "key": tls.key.as_deref().map(String::from_utf8_lossy),
+        "max_version": tls.only_1_2.then_some("1.2"),
+        "alpn": tls.alpn,
+        "no_sni": (!tls.sends_name).then_some(true),
+        "accept_invalid": tls.is_check_waived.then_some(true),
+    }))
 }
 
-fn holder_as_json(holder: &Holder) -> String {
-    // Formatted by hand, as float formatting would add 15 KB of code.
-    let ms = |time: Duration| format!("{}.{:03}", time.as_millis(), time.subsec_micros() % 1000);
-    Object::new()
-        .text("id", &holder.id)
-        .raw("foreign", holder.foreign)
-        .raw("slot", holder.slot)
-        .maybe("fence", holder.fence)
-        .maybe("ttl", holder.ttl.map(ms))
-        .maybe("remaining", holder.remaining.map(ms))
-        .text("label", &holder.label)
-        .end()
+fn holder_as_json(holder: &Holder) -> Value {
+    #[expect(clippy::cast_precision_loss, reason = "exact for up to 285 years")]
+    let ms = |time: Duration| time.as_micros() as f64 / 1e3;
+    without_nulls(json!({
+        "id": holder.id,
+        "foreign": holder.foreign,
+        "slot": holder.slot,
+        "fence": holder.fence,
+        "ttl": holder.ttl.map(ms),
+        "remaining": holder.remaining.map(ms),
+        "label": holder.label,
+    }))
 }
 
-fn inspection_as_json(inspection: &Inspection) -> String {
-    let holders = list(inspection.holders.iter().map(holder_as_json));
-    Object::new()
-        .text("name", &inspection.name)
-        .raw("holders", holders)
-        .raw("waiters", inspection.waiters)
-        .end()
+fn inspection_as_json(inspection: &Inspection) -> Value {
+    let holders: Value = inspection.holders.iter().map(holder_as_json).collect();
+    json!({ "name": inspection.name, "holders": holders, "waiters": inspection.waiters })
 }

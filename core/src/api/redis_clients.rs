@@ -1,11 +1,10 @@
 //! Reads the address and the login of a client of the crate `redis`.
 
-use std::fmt::Write;
-
 use redis::ConnectionAddr;
 
 use crate::base::error::{Error, Result};
 use crate::base::options::ClientOptions;
+use crate::base::percent;
 use crate::{Client, blocking};
 
 /// The URL of the server that a client of the crate `redis` uses, with its login and database. Pass
@@ -24,7 +23,7 @@ pub fn url_of(client: &redis::Client) -> Result<String> {
         // The crate does not log in without a password.
         (_, None) => String::new(),
         (user, Some(password)) => {
-            format!("{}:{}@", percent_encode(user.unwrap_or("")), percent_encode(password))
+            format!("{}:{}@", percent::encode(user.unwrap_or("")), percent::encode(password))
         }
     };
     let db = settings.db();
@@ -40,7 +39,7 @@ pub fn url_of(client: &redis::Client) -> Result<String> {
         ConnectionAddr::Unix(path) => {
             let path = std::path::absolute(path).ok();
             let path = path.as_ref().and_then(|path| path.to_str()).ok_or_else(unreadable)?;
-            Ok(format!("redis+unix://{login}{}?db={db}", percent_encode(path).replace("%2F", "/")))
+            Ok(format!("redis+unix://{login}{}?db={db}", percent::encode(path).replace("%2F", "/")))
         }
         _ => Err(unreadable()),
     }?;
@@ -58,19 +57,7 @@ fn unreadable() -> Error {
 
 /// Formats a host for a URL.
 fn format_host(host: &str) -> String {
-    if host.contains(':') { format!("[{host}]") } else { percent_encode(host) }
-}
-
-fn percent_encode(text: &str) -> String {
-    text.bytes().fold(String::new(), |mut escaped, byte| {
-        if byte.is_ascii_alphanumeric() {
-            escaped.push(char::from(byte));
-        } else {
-            // Writing to a `String` can't fail.
-            let _ = write!(escaped, "%{byte:02X}");
-        }
-        escaped
-    })
+    if host.contains(':') { format!("[{host}]") } else { percent::encode(host) }
 }
 
 /// Makes a [lazy](Client::lazy) client for the server, login and database of a client of the crate

@@ -34,7 +34,6 @@ pub use self::lanes::CallerKind;
 pub use self::leases::released;
 pub use self::locks::Lock;
 pub use crate::base::clock::Moment;
-pub use crate::base::json;
 pub use crate::base::measurement::{Batch, instruments_as_json, series_as_json};
 pub use crate::base::options::LockSettings;
 pub use crate::base::platform::{FileInfo, Platform};

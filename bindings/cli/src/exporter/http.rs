@@ -13,6 +13,8 @@ use super::scrapes::Scrapes;
 const MAX_CONNECTIONS: usize = 64;
 /// The longest request, in bytes.
 const MAX_REQUEST_LEN: usize = 16 * 1024;
+/// The most header fields of a request.
+const MAX_HEADERS: usize = 256;
 /// How long a client has to send its request, and again to read the response.
 const IO_TIMEOUT: Duration = Duration::from_secs(10);
 /// The default and the maximum time limit of a scrape, in seconds.
@@ -67,24 +69,25 @@ fn close_idle_connection(open: &mut Vec<Weak<Connection>>) -> bool {
 
 impl Connection {
     fn respond(&self, scrapes: &Scrapes) -> io::Result<()> {
-        let head = read_head(&mut DeadlineStream::new(&self.stream))?;
-        let words: Vec<_> = head.iter().flat_map(|head| head.split_whitespace().take(3)).collect();
-        let (status, kind, body): (_, _, Arc<str>) = match (&head, &words[..]) {
-            (None, _) => ("431 Request Header Fields Too Large", PLAIN, "too long\n".into()),
-            (Some(head), ["GET" | "HEAD", target, "HTTP/1.0" | "HTTP/1.1"]) => {
-                match target.split('?').next() {
-                    Some("/metrics") => ("200 OK", METRICS, self.scrape(scrapes, head)),
+        let request = read_request(&mut DeadlineStream::new(&self.stream))?;
+        let (status, kind, body): (_, _, Arc<str>) = match &request {
+            Ok(request) if matches!(&*request.method, "GET" | "HEAD") => {
+                match request.target.split('?').next() {
+                    Some("/metrics") => {
+                        ("200 OK", METRICS, self.scrape(scrapes, request.scrape_limit))
+                    }
                     Some("/") => ("200 OK", HTML, HOME.into()),
                     _ => ("404 Not Found", PLAIN, "see /metrics\n".into()),
                 }
             }
-            (_, [_, _, "HTTP/1.0" | "HTTP/1.1"]) => {
-                ("405 Method Not Allowed", PLAIN, "use GET\n".into())
+            Ok(_) => ("405 Method Not Allowed", PLAIN, "use GET\n".into()),
+            Err(Refusal::TooLong) => {
+                ("431 Request Header Fields Too Large", PLAIN, "too long\n".into())
             }
-            _ => ("400 Bad Request", PLAIN, "use HTTP/1.1\n".into()),
+            Err(Refusal::Malformed) => ("400 Bad Request", PLAIN, "use HTTP/1.1\n".into()),
         };
         let length = body.len();
-        let body = if words.first() == Some(&"HEAD") { "" } else { &body };
+        let body = if request.is_ok_and(|request| request.method == "HEAD") { "" } else { &body };
         let response = format!(
             "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {length}\r\n\
              Allow: GET, HEAD\r\nConnection: close\r\n\r\n{body}"
@@ -96,34 +99,61 @@ impl Connection {
         io::copy(&mut stream.take(4 * MAX_REQUEST_LEN as u64), &mut io::sink()).map(drop)
     }
 
-    fn scrape(&self, scrapes: &Scrapes, head: &str) -> Arc<str> {
+    fn scrape(&self, scrapes: &Scrapes, limit: Duration) -> Arc<str> {
         self.is_scraping.store(true, Ordering::Relaxed);
-        let page = scrapes.page(scrape_limit(head));
+        let page = scrapes.page(limit);
         self.is_scraping.store(false, Ordering::Relaxed);
         page
     }
 }
 
-/// Reads a request up to its empty line; `None` if that is too long.
-fn read_head(stream: &mut impl Read) -> io::Result<Option<String>> {
+/// The parts of a request that decide its response.
+struct Request {
+    method: String,
+    target: String,
+    scrape_limit: Duration,
+}
+
+/// Why a request was not read to its end.
+enum Refusal {
+    TooLong,
+    Malformed,
+}
+
+/// Reads a request up to its empty line.
+fn read_request(stream: &mut impl Read) -> io::Result<Result<Request, Refusal>> {
     let mut lines = BufReader::new(stream.take(MAX_REQUEST_LEN as u64));
     let mut head = Vec::new();
-    while !head.ends_with(b"\n\r\n") && !head.ends_with(b"\n\n") {
-        if lines.read_until(b'\n', &mut head)? == 0 {
-            let is_too_long = head.len() == MAX_REQUEST_LEN;
-            return if is_too_long { Ok(None) } else { Err(ErrorKind::UnexpectedEof.into()) };
+    while lines.read_until(b'\n', &mut head)? > 0 {
+        let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
+        let mut request = httparse::Request::new(&mut headers);
+        match request.parse(&head) {
+            Ok(httparse::Status::Partial) => {}
+            Ok(httparse::Status::Complete(_)) => {
+                return Ok(Ok(Request {
+                    method: request.method.unwrap_or_default().to_owned(),
+                    target: request.path.unwrap_or_default().to_owned(),
+                    scrape_limit: scrape_limit(request.headers),
+                }));
+            }
+            Err(httparse::Error::TooManyHeaders) => return Ok(Err(Refusal::TooLong)),
+            Err(_) => return Ok(Err(Refusal::Malformed)),
         }
     }
-    Ok(Some(String::from_utf8_lossy(&head).into_owned()))
+    if head.len() == MAX_REQUEST_LEN {
+        Ok(Err(Refusal::TooLong))
+    } else {
+        Err(ErrorKind::UnexpectedEof.into())
+    }
 }
 
 /// Returns the time limit of a scrape. The response must arrive before Prometheus gives up, or an
 /// unresponsive server would look like a dead exporter.
-fn scrape_limit(head: &str) -> Duration {
-    let mut fields = head.lines().filter_map(|line| line.split_once(':'));
-    let named = fields
-        .find(|(name, _)| name.eq_ignore_ascii_case("X-Prometheus-Scrape-Timeout-Seconds"))
-        .and_then(|(_, seconds)| seconds.trim().parse::<f64>().ok())
+fn scrape_limit(headers: &[httparse::Header<'_>]) -> Duration {
+    let named = headers
+        .iter()
+        .find(|header| header.name.eq_ignore_ascii_case("X-Prometheus-Scrape-Timeout-Seconds"))
+        .and_then(|header| str::from_utf8(header.value).ok()?.parse::<f64>().ok())
         .filter(|seconds| *seconds > 0.0);
     Duration::from_secs_f64(
         named.map_or(DEFAULT_SCRAPE_LIMIT, |seconds| seconds.min(MAX_SCRAPE_LIMIT) * 0.9),

@@ -237,9 +237,12 @@ mod tests {
         let mut batch = Batch::new();
         batch.add(one(Instrument::HoldDuration, "a\"\\\n\u{0}ä", 1_500_000));
         batch.add(one(Instrument::HoldDuration, "a\"\\\n\u{0}ä", 2 * ONE));
-        assert_eq!(
-            series_as_json(&batch.take()),
-            r#"[{"name":"fencelock.hold.duration","attributes":{"fencelock.backend":"redis","fencelock.group":"a\"\\\u000a\u0000ä"},"values":[0.0015,2]}]"#
-        );
+        let read: serde_json::Value = serde_json::from_str(&series_as_json(&batch.take())).unwrap();
+        let expected = serde_json::json!([{
+            "name": "fencelock.hold.duration",
+            "attributes": { "fencelock.backend": "redis", "fencelock.group": "a\"\\\n\u{0}ä" },
+            "values": [0.0015, 2.0],
+        }]);
+        assert_eq!(read, expected);
     }
 }

@@ -30,6 +30,7 @@ pub(crate) use crate::base::host::Host;
 use crate::base::log::{TRUST_TARGET, log};
 use crate::base::options::ClientOptions;
 use crate::base::options::DEFAULT_TTL;
+use crate::base::percent;
 use crate::base::recovery_pause::RecoveryPause;
 use crate::base::tls::{Pem, TlsOptions, TlsVersion};
 
@@ -451,25 +452,12 @@ fn set_tls(tls: &mut TlsOptions, name: &str, value: &str) -> Result<bool> {
 
 /// Decodes `%41` and the like.
 fn decode(text: &str) -> Result<String> {
-    let bad = || {
+    let bytes = percent::decode(text).ok_or_else(|| {
         Error::invalid(
             "the URL has a % without two hex digits after it",
             "write a % in a name, a path or a password as %25",
         )
-    };
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((&byte, tail)) = rest.split_first() {
-        if byte != b'%' {
-            bytes.push(byte);
-            rest = tail;
-            continue;
-        }
-        let hex = tail.get(..2).filter(|hex| hex.iter().all(u8::is_ascii_hexdigit));
-        let hex = std::str::from_utf8(hex.ok_or_else(bad)?).map_err(|_| bad())?;
-        bytes.push(u8::from_str_radix(hex, 16).map_err(|_| bad())?);
-        rest = &tail[2..];
-    }
+    })?;
     String::from_utf8(bytes).map_err(|_| {
         Error::invalid("the URL has % escapes that are not valid UTF-8", ESCAPE_ADVICE)
     })

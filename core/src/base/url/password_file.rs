@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::path::Path;
 
 use crate::base::error::{Error, ErrorKind, Result};
+use crate::base::file_text::{self, FileText};
 
 /// The longest file that is read, in bytes. No password is that long.
 const MAX_BYTES: u64 = 64 * 1024;
@@ -35,13 +36,14 @@ pub(crate) fn parse_password_file(
             "give a file with only the password",
         ));
     }
-    let text = String::from_utf8(bytes).map_err(|_| {
-        failed(
+    let FileText { text, is_malformed } = file_text::decode(&bytes);
+    if is_malformed {
+        return Err(failed(
             "is not valid UTF-8".to_owned(),
             "save it as UTF-8 (the > of PowerShell writes UTF-16)",
-        )
-    })?;
-    let text = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+        ));
+    }
+    let text = text.trim_end_matches(['\r', '\n']);
     if text.is_empty() || text.contains('\n') && text.trim().is_empty() {
         return Err(failed("is empty".to_owned(), "write the password into the file"));
     }
@@ -78,6 +80,9 @@ mod tests {
         for bytes in ["p w", "p w\n", "p w\r\n", "\u{feff}p w", "\u{feff}p w\r\n\n"] {
             assert_eq!(read(bytes.as_bytes()).unwrap(), "p w", "{bytes:?}");
         }
+        for utf_16 in [b"\xff\xfep\0\xe4\0\n\0", b"\xfe\xff\0p\0\xe4\0\n"] {
+            assert_eq!(read(utf_16).unwrap(), "pä");
+        }
     }
 
     #[test]
@@ -92,9 +97,10 @@ mod tests {
     #[test]
     fn invalid_files_are_rejected_without_showing_their_content() {
         let secret = b"canary\ncanary".as_slice();
-        let utf_16 = b"\xff\xfec\0a\0n\0".as_slice();
+        let latin_1 = b"canary\xe4".as_slice();
+        let cut_utf_16 = b"\xff\xfec\0a\0n".as_slice();
         let long = vec![b'c'; 65_537];
-        for bytes in [b"", b"\n".as_slice(), secret, utf_16, &long] {
+        for bytes in [b"", b"\n".as_slice(), secret, latin_1, cut_utf_16, &long] {
             let error = read(bytes).unwrap_err();
             assert!(
                 error.kind() == ErrorKind::Unavailable && !error.to_string().contains("canary")

@@ -15,7 +15,7 @@ use crate::base::error::{Error, Result};
 use crate::base::log::{TRUST_TARGET, log};
 use crate::base::options::ClientOptions;
 use crate::base::recovery_pause::RecoveryPause;
-use crate::base::time_text::parse_time_with_unit;
+use crate::base::time_text::parse_time;
 use crate::base::tls::TlsOptions;
 
 /// The most addresses in `announced`. No cluster has more servers.
@@ -425,13 +425,13 @@ const DAY_SECONDS: u64 = 86_400;
 /// Reads a time within these bounds, and returns it in ms. It needs a unit, as other clients' times
 /// are in s or in ms.
 fn parse_time_ms(text: &str, min_seconds: u64, max_seconds: u64) -> Option<u64> {
-    let ms = u64::try_from(parse_time_with_unit(text)?.as_millis()).ok()?;
+    let ms = u64::try_from(parse_time(text)?.as_millis()).ok()?;
     (min_seconds * 1000..=max_seconds * 1000).contains(&ms).then_some(ms)
 }
 
 fn parse_pause(text: &str) -> Result<RecoveryPause> {
-    let length = if text == "0" { Some(Duration::ZERO) } else { parse_time_with_unit(text) };
-    length.and_then(|length| RecoveryPause::of_length(length).ok()).ok_or_else(|| {
+    let ms = if text == "0" { Some(0) } else { parse_time_ms(text, 0, DAY_SECONDS) };
+    ms.and_then(|ms| RecoveryPause::of_length(Duration::from_millis(ms)).ok()).ok_or_else(|| {
         Error::invalid(
             "the URL's recovery_pause is not a time from 1 second to 1 hour",
             "write your longest TTL as a number with the unit ms, s, m or h, such as 10s, or 0 for \

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use crate::base::file_text;
 use crate::base::tls::MAX_PEM_BYTES;
 
 /// The largest file that is read, in bytes.
@@ -14,7 +15,7 @@ const MAX_BYTES: u64 = MAX_PEM_BYTES as u64;
 #[cfg(unix)]
 const PIPE_TIMEOUT_SECS: i64 = 3;
 
-/// Reads a file, and removes its byte order mark.
+/// Reads a file that is not blank.
 ///
 /// # Errors
 ///
@@ -26,13 +27,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, String> {
     if content.len() as u64 > MAX_BYTES {
         return Err(format!("is larger than {} MB", MAX_BYTES / 1024 / 1024));
     }
-    if content.starts_with(b"\xEF\xBB\xBF") {
-        content.drain(..3);
-    }
-    if content.starts_with(b"\xFF\xFE") || content.starts_with(b"\xFE\xFF") {
-        return Err("is in UTF-16; save it as UTF-8".to_owned());
-    }
-    if content.trim_ascii().is_empty() {
+    if file_text::decode(&content).text.trim_ascii().is_empty() {
         return Err("is empty".to_owned());
     }
     Ok(content)
@@ -105,10 +100,10 @@ mod tests {
             fs::write(&path, content).unwrap();
             read(&path)
         };
-        assert_eq!(read_of(b"\xEF\xBB\xBFsecret\n").unwrap(), b"secret\n");
+        assert_eq!(read_of(b"secret\n").unwrap(), b"secret\n");
         let error_for = |content: &[u8]| read_of(content).unwrap_err();
         assert_eq!(error_for(b"\n"), "is empty");
-        assert!(error_for(b"\xFF\xFEs\0").contains("UTF-16"));
+        assert_eq!(error_for(b"\xEF\xBB\xBF\r\n"), "is empty");
         assert!(error_for(&vec![b'x'; 5 << 20]).contains("larger than 4 MB"));
         assert_eq!(read(&folder).unwrap_err(), "is a directory");
         let device = if cfg!(windows) { "NUL" } else { "/dev/zero" };

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
+use crate::base::file_text;
 use crate::base::log::{TRUST_TARGET, log};
 use crate::base::options::ClientOptions;
 use crate::base::password_origin::PasswordOrigin;
@@ -149,5 +150,5 @@ fn read_namespace(path: &Path, platform: &Platform) -> Result<String> {
             "set automountServiceAccountToken: true in the pod",
         )
     })?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    Ok(file_text::decode(&bytes).text.into_owned())
 }

@@ -1,7 +1,6 @@
 //! Reads a lock's holder and waiters, lists the Leases, and reports about the server.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,6 +16,7 @@ use super::turn::Times;
 use super::{Leases, turn};
 use crate::base::clock::Moment;
 use crate::base::error::{ErrorKind, Result};
+use crate::base::percent;
 use crate::protocol::tasks::{now, timeout_at};
 use crate::protocol::times::elapsed;
 use crate::protocol::{Holder, Inspection, WAITERS_SHOWN, Waiter};
@@ -127,7 +127,9 @@ impl Leases {
         from: &str,
         deadline: Moment,
     ) -> Result<(Vec<Record>, Option<String>)> {
-        let (leases, selector, from) = (&self.api.leases, escape(selector), escape(from));
+        let leases = &self.api.leases;
+        let selector = percent::encode(selector);
+        let from = percent::encode(from);
         let path = format!("{leases}?limit={PAGE_SIZE}&labelSelector={selector}&continue={from}");
         let page = self.fetch(&Call::new(Verb::List, &path, None), deadline).await?;
         let records = page["items"].as_array().into_iter().flatten().map(Record::parse);
@@ -210,17 +212,4 @@ impl Leases {
         );
         Ok((self.api.cluster.to_string(), report))
     }
-}
-
-/// Escapes the value of a query parameter.
-pub(super) fn escape(text: &str) -> String {
-    text.bytes().fold(String::new(), |mut escaped, byte| {
-        if byte.is_ascii_alphanumeric() {
-            escaped.push(byte.into());
-        } else {
-            // Writing to a String cannot fail.
-            let _ = write!(escaped, "%{byte:02X}");
-        }
-        escaped
-    })
 }

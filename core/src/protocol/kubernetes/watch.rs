@@ -15,13 +15,13 @@ use super::api::{Call, Verb};
 use super::errors::{garbled, refusal};
 use super::guard::Cover;
 use super::http::Connection;
-use super::inspect::escape;
 use super::locks::{Lock, State};
 use super::names::{CLIENT, id_of};
 use super::record::Record;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::log::log;
+use crate::base::percent;
 use crate::protocol::Claim;
 use crate::protocol::poll_times::window;
 use crate::protocol::tasks::{now, sleep, sleep_until, spawn};
@@ -209,7 +209,7 @@ impl Leases {
             Selection::One(lock) => format!("fieldSelector=metadata.name%3D{}", lock.object),
             Selection::Taken => {
                 let id = self.watching.client_id.get().map_or("", String::as_str);
-                format!("labelSelector={}%3D{id}", escape(CLIENT))
+                format!("labelSelector={}%3D{id}", percent::encode(CLIENT))
             }
         };
         // Version 0 begins with the current state. The version of a Lease that has not changed for

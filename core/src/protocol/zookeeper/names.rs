@@ -1,6 +1,9 @@
 //! Names the nodes of locks and claims, as programs with Curator or kazoo do.
 
+use percent_encoding::percent_encode_byte;
+
 use super::protocol::NodeKind;
+use crate::base::percent;
 use crate::base::token::Token;
 use crate::base::url::Layout;
 use crate::protocol::Mode;
@@ -25,12 +28,7 @@ pub(super) fn lock_node(chroot: &str, key: &str) -> String {
     };
     for (place, letter) in key.char_indices() {
         if whole && place == 0 || !is_plain(letter) {
-            for byte in letter.encode_utf8(&mut [0; 4]).bytes() {
-                path.push('%');
-                for digit in [byte >> 4, byte & 15] {
-                    path.push(char::from(b"0123456789ABCDEF"[usize::from(digit)]));
-                }
-            }
+            path.extend(letter.encode_utf8(&mut [0; 4]).bytes().map(percent_encode_byte));
         } else {
             path.push(letter);
         }
@@ -40,15 +38,7 @@ pub(super) fn lock_node(chroot: &str, key: &str) -> String {
 
 /// The name of the lock that has this node; `None` if the node belongs to no lock.
 pub(super) fn lock_name_of_node(node: &str) -> Option<String> {
-    let mut bytes = Vec::with_capacity(node.len());
-    let mut parts = node.split('%');
-    bytes.extend_from_slice(parts.next()?.as_bytes());
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend_from_slice(rest.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
+    String::from_utf8(percent::decode(node)?).ok()
 }
 
 /// Whether a character needs no escaping in a node's name. The server checks UTF-16, and refuses

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::table::LIBPQ;
 use crate::base::error::{Error, Result};
+use crate::base::file_text;
 use crate::base::platform::Platform;
 
 /// Where builds of libpq look for `pg_service.conf`, unless `PGSYSCONFDIR` is set.
@@ -81,7 +82,7 @@ impl<'a> Environment<'a> {
         if bytes.len() > MAX_BYTES {
             return Err("file too large".to_owned());
         }
-        Ok(String::from_utf8_lossy(&bytes).into_owned())
+        Ok(file_text::decode(&bytes).text.into_owned())
     }
 }
 
@@ -91,7 +92,7 @@ fn section(
     service: &str,
 ) -> std::result::Result<Option<Vec<(&'static str, String)>>, String> {
     let header = format!("[{service}]");
-    let mut lines = text.trim_start_matches('\u{feff}').lines().map(str::trim_ascii).zip(1..);
+    let mut lines = text.lines().map(str::trim_ascii).zip(1..);
     if !lines.any(|(line, _)| line.starts_with(&header)) {
         return Ok(None);
     }

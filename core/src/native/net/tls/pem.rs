@@ -4,6 +4,7 @@ use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::base::error::{Error, Result};
+use crate::base::file_text;
 use crate::base::tls::pem_error::pem_error;
 use crate::base::tls::{Pem, PemSource};
 use crate::native::net::small_file;
@@ -25,8 +26,12 @@ impl Pem {
                 (read?, place)
             }
         };
-        let Ok(text) = std::str::from_utf8(&content) else { return Ok((content, place)) };
-        let text = if text.contains('\n') { text.to_owned() } else { text.replace("\\n", "\n") };
+        let text = file_text::decode(&content).text;
+        // A key may be in DER, which is binary.
+        if !text.contains("-----BEGIN ") {
+            return Ok((content, place));
+        }
+        let text = if text.contains('\n') { text.into_owned() } else { text.replace("\\n", "\n") };
         let lines: Vec<_> = text.lines().map(str::trim).collect();
         Ok((lines.join("\n").into_bytes(), place))
     }
@@ -94,5 +99,9 @@ mod tests {
         for line_end in ["\r\n", "\n    ", "\\n"] {
             assert_eq!(read(text.replace('\n', line_end)), expected, "{line_end:?}");
         }
+        let marked = format!("\u{feff}{text}");
+        let utf_16: Vec<_> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(read(marked), expected);
+        assert_eq!(Pem::text(utf_16).certificates("tls_ca").unwrap(), expected);
     }
 }

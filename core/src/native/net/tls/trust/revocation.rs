@@ -17,6 +17,7 @@ use x509_cert::ext::pkix::{
 };
 use x509_cert::time::Time;
 
+use crate::base::file_text;
 use crate::base::tls::policy::ListFiles;
 use crate::native::net::small_file;
 use crate::native::net::tls::verifier::{Presented, Result, rejected};
@@ -74,8 +75,9 @@ impl ListFiles {
         paths.extend(self.authorities.clone());
         let mut lists = Vec::new();
         for path in paths {
-            let text = small_file::read(&path).map_err(|why| unreadable(&path, &why))?;
-            for der in CertificateRevocationListDer::pem_slice_iter(&text) {
+            let bytes = small_file::read(&path).map_err(|why| unreadable(&path, &why))?;
+            let text = file_text::decode(&bytes).text;
+            for der in CertificateRevocationListDer::pem_slice_iter(text.as_bytes()) {
                 let list = der.ok().and_then(|der| List::read(&der).ok());
                 lists.push(list.ok_or_else(|| unreadable(&path, &"it is malformed"))?);
             }
