@@ -41,6 +41,8 @@ mod requests;
 mod resets;
 mod send;
 mod settings;
+#[cfg(test)]
+mod tests;
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -16,6 +16,8 @@ mod lifetime;
 mod loans;
 mod requests;
 #[cfg(test)]
+pub(super) mod test_fixture;
+#[cfg(test)]
 mod tests;
 
 use std::time::Duration;

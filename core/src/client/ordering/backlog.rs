@@ -76,3 +76,6 @@ fn attempt_before_holder(flow: &Flow, id: RequestId, now: Moment) -> Option<Requ
     }
     flow.oldest_attempt_before(id).filter(is_single)
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,4 +1,4 @@
-//! The rules for order beside flow control, without a client. `lanes/tests.rs` tests the turns.
+//! The rules for order beside flow control, without a client.
 
 use super::{CountedIn, Order};
 use crate::base::clock::Moment;

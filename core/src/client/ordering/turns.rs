@@ -431,3 +431,6 @@ impl Turns {
         self.to_check.extend(turn.behind);
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -73,3 +73,6 @@ impl Machine {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

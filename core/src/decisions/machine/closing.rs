@@ -191,15 +191,4 @@ impl Machine {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn many_unreleased_leases_cause_only_a_few_warnings() {
-        let locks: Vec<Arc<str>> = (0..1000).map(|number| number.to_string().into()).collect();
-        let warnings = unreleased_warnings(locks.iter());
-        assert_eq!(warnings.len(), MAX_NAMED + 1);
-        assert!(format!("{:?}", warnings[MAX_NAMED]).contains("at close: 995"));
-        assert_eq!(unreleased_warnings(locks[..MAX_NAMED].iter()).len(), MAX_NAMED);
-    }
-}
+mod tests;

@@ -27,22 +27,3 @@ pub(crate) struct MachineConfig {
     /// How many locks one request may acquire or release.
     pub(crate) max_set_size: usize,
 }
-
-#[cfg(test)]
-impl MachineConfig {
-    /// The settings for a backend that takes one lock at a time, and lets none linger.
-    pub(super) fn plain(response_timeout: Duration, expiries: ExpirySupport) -> Self {
-        Self {
-            response_timeout,
-            prefix: Arc::default(),
-            default_label: Arc::default(),
-            recovery_pause: RecoveryPause::Off,
-            url: Arc::default(),
-            backend: "",
-            lets_linger: false,
-            expiries,
-            expires_leases: true,
-            max_set_size: 1,
-        }
-    }
-}

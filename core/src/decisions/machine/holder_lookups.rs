@@ -136,3 +136,6 @@ impl Machine {
         self.finish_acquire(caller, timeout.map_or(Ok(None), Err));
     }
 }
+
+#[cfg(test)]
+mod tests;

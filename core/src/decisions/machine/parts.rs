@@ -123,3 +123,6 @@ fn can_join(
         _ => false,
     }
 }
+
+#[cfg(test)]
+mod tests;

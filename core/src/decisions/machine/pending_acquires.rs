@@ -604,3 +604,6 @@ impl Machine {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

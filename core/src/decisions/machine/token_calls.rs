@@ -513,3 +513,6 @@ impl Machine {
 pub(super) fn time_between(since: Moment, until: Moment) -> Duration {
     if until == Moment::NEVER { Duration::MAX } else { until.since(since) }
 }
+
+#[cfg(test)]
+mod tests;

@@ -215,3 +215,6 @@ impl std::hash::Hash for Unconfirmed {
         self.all.iter().collect::<BTreeSet<_>>().hash(state);
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -161,3 +161,6 @@ impl Warnings {
         });
     }
 }
+
+#[cfg(test)]
+mod tests;

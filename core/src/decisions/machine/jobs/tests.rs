@@ -1,202 +1,183 @@
-//! Jobs whose callers are blocked or paused, in simulated time.
+//! Jobs whose callers are blocked or paused, or whose done markers fail.
 
-use super::*;
-use crate::base::error::{ErrorKind, LossReason};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::base::clock::Moment;
+use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::expiry::ExpirySupport;
+use crate::base::ids::CallId;
 use crate::base::options::LockOptions;
-use crate::base::token::Token;
-use crate::decisions::machine::{Action, Event, Lock, MachineConfig, Tokens};
-use crate::protocol::{Answer, Granted, Inspection, Released, ServerStatus, Signal, pause_error};
+use crate::decisions::attempt::WaitLimit;
+use crate::decisions::machine::test_fixture::{
+    CALL, HOUR, SECOND, START, Sent, Stage, error_of, healthy, holder, inspection, lease_of, lock,
+    with_ttl,
+};
+use crate::decisions::machine::{Event, Lock, ONCE};
+use crate::protocol::{Request, Response, Signal, pause_error};
 
 const TTL: Duration = Duration::from_secs(12);
-const HOUR: Duration = Duration::from_secs(3600);
-const CALL: CallId = CallId(1);
 
-/// A machine with one job, whose server grants every lock.
-struct Stage {
-    machine: Machine,
-    now: Moment,
-    has_marker: bool,
-    /// Whether the end of each lease is signalled before its grant.
-    ends_early: bool,
-    last_token: Option<Token>,
-    pause_ends: Moment,
+/// Returns a stage that has begun to try a job.
+fn trying(options: LockOptions) -> Stage {
+    let mut stage = Stage::new(5 * SECOND, ExpirySupport::Lease);
+    stage.acquire(CALL, &lock("job", LockOptions { ttl: TTL, ..options }), ONCE, true);
+    stage
 }
 
-impl Stage {
-    fn start(options: LockOptions) -> Self {
-        let (timeout, now) = (Duration::from_secs(5), Moment::from_nanos(1));
-        let config = MachineConfig::plain(timeout, ExpirySupport::Lease);
-        let mut machine = Machine::new(config, Tokens::draw(), now);
-        let lock = Arc::new(Lock::single("job".into(), LockOptions { ttl: TTL, ..options }));
-        machine.acquire(CALL, &lock, AcquireParams::new(ONCE, true, now), now);
-        Self {
-            machine,
-            now,
-            has_marker: false,
-            ends_early: false,
-            last_token: None,
-            pause_ends: now,
-        }
-    }
+fn periodic() -> Stage {
+    trying(LockOptions { every: Some(HOUR), ..LockOptions::default() })
+}
 
-    fn periodic() -> Self {
-        Self::start(LockOptions { every: Some(HOUR), ..LockOptions::default() })
-    }
-
-    fn respond(&mut self, request: Request) -> Response {
-        match request {
-            Request::Attempt { claim, .. } => {
-                self.last_token = Some(claim.token);
-                if self.ends_early {
-                    let ended = Signal::Ended { token: claim.token, reason: LossReason::Refused };
-                    self.machine.handle_signal(ended, &servers, self.now);
-                }
-                let valid_until = self.now + claim.ttl();
-                Response::Attempt(Answer::Granted { grant: Granted::alone(1), valid_until })
-            }
-            Request::Inspect { name } => {
-                let marker = self.has_marker.then(|| Holder {
-                    id: "marker".into(),
-                    foreign: false,
-                    fence: None,
-                    ttl: None,
-                    remaining: None,
-                    held: None,
-                    label: String::new(),
-                    slot: 0,
-                    seen_at: None,
-                });
-                let holders = marker.into_iter().collect();
-                Response::Inspection(Inspection::new(name.to_string(), holders, 0))
-            }
-            Request::Release { .. } => Response::Released(Released::Freed),
-            _ => Response::Done,
-        }
-    }
-
-    fn result(&mut self) -> Event {
-        self.serve().expect("the call ends")
-    }
-
-    /// Serves all requests, and returns the end of the call if it has come.
-    fn serve(&mut self) -> Option<Event> {
-        self.machine.run_due(false);
-        while let Some(Action::Request { reply_to, request, deadline, .. }) =
-            self.machine.poll_action()
-        {
-            let response =
-                if self.now < self.pause_ends && matches!(request, Request::Attempt { .. }) {
-                    Err(pause_error(self.pause_ends.since(self.now)))
-                } else if self.now < deadline {
-                    Ok(self.respond(request))
-                } else {
-                    Err(Error::unavailable("the request had no time"))
-                };
-            self.machine.handle_response(reply_to, response, &servers, self.now);
-            self.machine.run_due(false);
-        }
-        let mut events = std::iter::from_fn(|| self.machine.poll_event());
-        events.find(|event| !matches!(event, Event::Lost { .. }))
-    }
-
-    fn lease(&mut self) -> LeaseId {
-        match self.result() {
-            Event::Acquired { lease, .. } => lease,
-            event => panic!("no lease, but {event:?}"),
-        }
-    }
-
-    /// Lets the next lease expire before its caller runs, who then resumes the acquire.
-    fn miss_lease(&mut self) {
-        let lease = self.lease();
-        self.now = self.now + 2 * TTL;
-        assert!(!self.machine.accept(lease, self.now));
-        self.machine.resume(lease, CALL, self.now);
+/// Plays a server that has no done marker, and fails a request that has no time.
+fn free(sent: &Sent) -> Result<Response> {
+    if sent.at < sent.deadline {
+        healthy(sent)
+    } else {
+        Err(Error::unavailable("the request had no time"))
     }
 }
 
-fn servers(_: &str) -> ServerStatus {
-    ServerStatus::default()
+/// As [`free`], but the server has a done marker.
+fn done(sent: &Sent) -> Result<Response> {
+    let response = free(sent)?;
+    let Request::Inspect { name } = &sent.request else { return Ok(response) };
+    Ok(inspection(name, vec![holder("marker")], 0))
+}
+
+/// As [`free`], but the server grants nothing before its recovery pause `ends`.
+fn paused(ends: Moment) -> impl Fn(&Sent) -> Result<Response> {
+    move |sent| match sent.request {
+        Request::Attempt { .. } if sent.at < ends => Err(pause_error(ends.since(sent.at))),
+        _ => free(sent),
+    }
+}
+
+/// Serves all requests while no time passes, which must end the call.
+fn result(stage: &mut Stage, server: fn(&Sent) -> Result<Response>) -> Event {
+    stage.serve(server);
+    stage.outcome().expect("the call ends")
+}
+
+/// Lets the next lease expire before its caller runs, who then resumes the acquire.
+fn miss_lease(stage: &mut Stage, server: fn(&Sent) -> Result<Response>) {
+    let lease = lease_of(result(stage, server));
+    stage.now = stage.now + 2 * TTL;
+    assert!(!stage.machine.accept(lease, stage.now));
+    stage.machine.resume(lease, CALL, stage.now);
 }
 
 #[test]
 fn a_resumed_periodic_job_has_time_for_its_lookup() {
-    let mut stage = Stage::periodic();
-    stage.miss_lease();
-    let lease = stage.lease();
+    let mut stage = periodic();
+    miss_lease(&mut stage, free);
+    let lease = lease_of(result(&mut stage, free));
     assert!(stage.machine.accept(lease, stage.now));
 }
 
 #[test]
 fn a_periodic_job_whose_leases_end_too_soon_is_not_skipped() {
-    let mut stage = Stage::periodic();
-    stage.miss_lease();
-    stage.miss_lease();
-    let event = stage.result();
-    let Event::Failed { error, .. } = &event else { panic!("{event:?}") };
-    assert_eq!(error.kind(), ErrorKind::Unavailable);
+    let mut stage = periodic();
+    miss_lease(&mut stage, free);
+    miss_lease(&mut stage, free);
+    assert_eq!(error_of(result(&mut stage, free)).kind(), ErrorKind::Unavailable);
 }
 
 #[test]
 fn a_finished_tick_whose_leases_end_too_soon_is_not_busy() {
-    let mut stage = Stage::start(LockOptions { once: Some(HOUR), ..LockOptions::default() });
-    stage.has_marker = true;
-    stage.miss_lease();
-    stage.miss_lease();
-    let lease = stage.lease();
+    let mut stage = trying(LockOptions { once: Some(HOUR), ..LockOptions::default() });
+    miss_lease(&mut stage, done);
+    miss_lease(&mut stage, done);
+    let lease = lease_of(result(&mut stage, done));
     assert!(stage.machine.lease_info(lease).unwrap().is_done);
 }
 
 #[test]
 fn a_client_keeps_nothing_of_a_marker() {
-    let mut stage = Stage::periodic();
-    let lease = stage.lease();
+    let mut stage = periodic();
+    let lease = lease_of(result(&mut stage, free));
     stage.machine.mark_done(lease, CALL, stage.now);
-    assert!(matches!(stage.result(), Event::Done { .. }));
-    assert!(!stage.machine.leases.has_token(&stage.last_token.unwrap()));
+    let marker_token = stage.serve(free).into_iter().rev().find_map(|request| match request {
+        Request::Attempt { claim, .. } => Some(claim.token),
+        _ => None,
+    });
+    assert!(matches!(stage.outcome(), Some(Event::Done { .. })));
+    assert!(!stage.machine.leases.has_token(&marker_token.unwrap()));
 }
 
 #[test]
 fn marking_ends_if_the_marker_is_replaced_before_its_grant_is_read() {
-    let mut stage = Stage::periodic();
-    let lease = stage.lease();
-    stage.ends_early = true;
+    let mut stage = periodic();
+    let lease = lease_of(result(&mut stage, free));
     stage.machine.mark_done(lease, CALL, stage.now);
-    assert!(matches!(stage.result(), Event::Done { .. }));
+    while let Some(sent) = stage.next_request() {
+        if let Request::Attempt { claim, .. } = &sent.request {
+            stage.signal(Signal::Ended { token: claim.token, reason: LossReason::Refused });
+        }
+        stage.deliver(&sent, free(&sent));
+    }
+    assert!(matches!(stage.outcome(), Some(Event::Done { .. })));
 }
 
 #[test]
 fn a_due_job_makes_its_attempt_at_the_end_of_a_pause() {
-    let mut stage = Stage::periodic();
-    stage.pause_ends = stage.now + TTL;
-    assert!(stage.serve().is_none());
+    let mut stage = periodic();
+    stage.serve(paused(START + TTL));
+    assert!(stage.outcome().is_none());
     // The pause ends earlier than the server has announced.
-    stage.pause_ends = stage.now + Duration::from_millis(1500);
-    stage.now = stage.machine.poll_timeout();
-    stage.machine.handle_timeout(stage.now);
-    assert!(stage.serve().is_none());
-    assert_eq!(stage.machine.poll_timeout(), stage.pause_ends);
-    stage.now = stage.pause_ends;
-    stage.machine.handle_timeout(stage.now);
-    let lease = stage.lease();
+    let pause_ends = START + Duration::from_millis(1500);
+    stage.advance_to(stage.machine.poll_timeout());
+    stage.serve(paused(pause_ends));
+    assert!(stage.outcome().is_none());
+    assert_eq!(stage.machine.poll_timeout(), pause_ends);
+    stage.advance_to(pause_ends);
+    let lease = lease_of(result(&mut stage, free));
     assert!(stage.machine.accept(lease, stage.now));
 }
 
 #[test]
 fn a_job_that_is_cancelled_in_a_pause_leaves_nothing() {
-    let mut stage = Stage::periodic();
-    stage.pause_ends = stage.now + TTL;
-    assert!(stage.serve().is_none());
+    let mut stage = periodic();
+    stage.serve(paused(START + TTL));
+    assert!(stage.outcome().is_none());
     stage.machine.give_up(CALL, stage.now);
-    assert!(stage.serve().is_none() && !stage.machine.is_busy());
+    stage.serve(paused(START + TTL));
+    assert!(stage.outcome().is_none() && !stage.machine.is_busy());
 }
 
 #[test]
 fn marking_fails_without_a_further_delay_once_the_lease_is_lost() {
-    let mut stage = Stage::periodic();
-    let lease = stage.lease();
+    let mut stage = periodic();
+    let lease = lease_of(result(&mut stage, free));
     stage.machine.mark_done(lease, CALL, stage.now);
     stage.now = stage.now + 2 * TTL;
-    assert!(matches!(stage.result(), Event::Failed { .. }));
+    assert!(matches!(result(&mut stage, free), Event::Failed { .. }));
+}
+
+fn once() -> Arc<Lock> {
+    lock("job", LockOptions { once: Some(100 * TTL), ..with_ttl(TTL) })
+}
+
+/// Fails these requests, and checks that the call gives up after retries with a backoff.
+fn assert_gives_up(stage: &mut Stage, fails: fn(&Request) -> bool) {
+    let (event, failures) = stage.run_failing(fails);
+    assert!(error_of(event).what().contains("webhook"));
+    assert_eq!((stage.now.since(START).as_secs(), failures), (30, 34));
+    let log = stage.log().concat();
+    assert_eq!(log.matches("done marker fails").count(), 1, "{log}");
+}
+
+#[test]
+fn the_lookup_of_a_marker_is_retried_with_a_backoff_and_an_end() {
+    let mut stage = Stage::new(5 * SECOND, ExpirySupport::Lease);
+    stage.acquire(CALL, &once(), WaitLimit::Forever, false);
+    assert_gives_up(&mut stage, |request| matches!(request, Request::Inspect { .. }));
+}
+
+#[test]
+fn the_write_of_a_marker_is_retried_with_a_backoff_and_an_end() {
+    let mut stage = Stage::new(5 * SECOND, ExpirySupport::Lease);
+    let lease = stage.lease(&once());
+    stage.machine.mark_done(lease, CallId(2), stage.now);
+    assert_gives_up(&mut stage, |request| request.lock() == Some("job:done"));
 }

@@ -362,3 +362,6 @@ impl Machine {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
