@@ -399,7 +399,7 @@ function readInput() {
             return;
         }
         stream.write(buffer.subarray(0, count));
-        // Wait a turn before the next read: by then a complete `exit` line has destroyed the stream.
+        // Let the loop run once before the next read: by then a complete `exit` line has destroyed the stream.
         setImmediate(() => stream.destroyed || read(0, next));
     };
     read(0, next);

@@ -40,7 +40,7 @@ fn succeed(job: &OnceCall) -> u64 {
 }
 
 /// Calls the job until it starts.
-fn await_turn(party: &Party, period: u64) -> OnceCall {
+fn await_run(party: &Party, period: u64) -> OnceCall {
     eventually("the job starts", || party.acquire("x").every(period).started_or_skipped())
 }
 
@@ -66,7 +66,7 @@ fn a_periodic_job_runs_again_when_due(stage: &Stage) {
     let (period, error) =
         if stage.backend == Backend::Kubernetes { (5_000, 2_000) } else { (1_000, 50) };
     let (a, b, begun) = (stage.party(0), stage.party(1), Instant::now());
-    let fences = [&a, &b, &a].map(|party| succeed(&await_turn(party, period)));
+    let fences = [&a, &b, &a].map(|party| succeed(&await_run(party, period)));
     assert!(fences.is_sorted_by(|earlier, later| earlier < later), "{fences:?}");
     assert!(begun.elapsed() >= millis(period * 3 / 2 - error), "the third run was too early");
     assert_eq!(b.inspect("x:every:done").number("holders"), Ok(1));
@@ -76,7 +76,7 @@ fn a_periodic_job_outlives_its_hosts(stage: &Stage) {
     let (dies, lives) = (stage.party(0), stage.party(1));
     let fence = dies.acquire("x").ttl(RENEWED_TTL).every(HOUR).await_start();
     dies.kill();
-    assert!(succeed(&await_turn(&lives, HOUR)) > fence);
+    assert!(succeed(&await_run(&lives, HOUR)) > fence);
     lives.kill();
     assert!(stage.party(0).acquire("x").every(HOUR).started_or_skipped().is_none());
 }

@@ -384,12 +384,12 @@ fn fences_grow_in_a_queue_of_slots_and_exclusive_claims(stage: &Stage) {
     let mut last = third.fence;
     second.release().unwrap();
     let mut kept = Some(third);
-    for (turn, acquire) in waiting.iter().enumerate() {
-        if turn == 2 {
+    for (place, acquire) in waiting.iter().enumerate() {
+        if place == 2 {
             kept.take().unwrap().release().unwrap();
         }
         let lease = acquire.lease();
-        assert!(lease.fence > last, "[broken promise] the fence fell in turn {turn}");
+        assert!(lease.fence > last, "[broken promise] the fence fell at place {place}");
         last = lease.fence;
         lease.release().unwrap();
     }

@@ -300,7 +300,7 @@ impl AcquireBuilder {
         self.with("tick", tick).start_job()
     }
 
-    /// Starts a job that runs once in each period, in ms, if it is this caller's turn.
+    /// Starts a job that runs once in each period, in ms, if the job is due.
     pub fn every(self, period: u64) -> OnceCall {
         self.with("every", period).start_job()
     }

@@ -203,7 +203,7 @@ impl World {
     }
 
     /// Checks a caller that gets a lingering lock from its own client.
-    pub(crate) fn check_turn(&self, ctx: &mut RunContext) {
+    pub(crate) fn check_sublease(&self, ctx: &mut RunContext) {
         ctx.observe(Seen::Sublease);
         // With delays, the time of this event does not show when the lock was granted.
         let late =

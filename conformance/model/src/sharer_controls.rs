@@ -65,12 +65,24 @@ fn slots_by_number(_: &str, text: &str) -> String {
     )
 }
 
-fn turn_without_owner_check(name: &str, text: &str) -> String {
-    replace_in("turn", name, text, "if call('GET', KEYS[1]) ~= token then return 0 end", "")
+fn refresh_fence_without_owner_check(name: &str, text: &str) -> String {
+    replace_in(
+        "refresh_fence",
+        name,
+        text,
+        "if call('GET', KEYS[1]) ~= token then return 0 end",
+        "",
+    )
 }
 
-fn turn_unrecorded(name: &str, text: &str) -> String {
-    replace_in("turn", name, text, "\nrecord_grant(fence, math.max", "\ntostring(fence, math.max")
+fn refresh_fence_unrecorded(name: &str, text: &str) -> String {
+    replace_in(
+        "refresh_fence",
+        name,
+        text,
+        "\nrecord_grant(fence, math.max",
+        "\ntostring(fence, math.max",
+    )
 }
 
 /// The bugs of locks that linger in a client.
@@ -94,7 +106,7 @@ pub(crate) fn linger_bugs() -> Vec<Control> {
         control(
             "new fences for a client that does not hold the lock",
             forgets,
-            Scripts(turn_without_owner_check),
+            Scripts(refresh_fence_without_owner_check),
             &[
                 Rule::FailoverLossReported,
                 Rule::LeaseKept,
@@ -107,7 +119,7 @@ pub(crate) fn linger_bugs() -> Vec<Control> {
         control(
             "a fence that is given out and not recorded",
             wanted,
-            Scripts(turn_unrecorded),
+            Scripts(refresh_fence_unrecorded),
             &[Rule::Fence, Rule::FencedWrites],
         ),
     ]

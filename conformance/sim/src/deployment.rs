@@ -152,7 +152,7 @@ impl Entry {
     }
 }
 
-/// How a waiter learns that it is its turn.
+/// How a waiter learns that it may have the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Handover {
     /// The server grants the lock, and sends a message.
@@ -161,7 +161,7 @@ pub enum Handover {
     Poll,
     /// The server reports that the node ahead is gone. A place lasts as long as its session.
     Session,
-    /// The waiter watches the lock, and takes it itself. Any outage can cost it its turn.
+    /// The waiter watches the lock, and takes it itself. Any outage can cost it its place.
     Watch,
 }
 
@@ -186,7 +186,7 @@ pub struct Profile {
     pub notices_silence_late: bool,
     /// Whether a client keeps a silent connection open for the response to a forced release.
     pub keeps_silent_connections: bool,
-    /// How a waiter learns that it is its turn.
+    /// How a waiter learns that it may have the lock.
     pub handover: Handover,
 }
 

@@ -86,7 +86,7 @@ pub(crate) struct Host {
     /// Until when the threads' lanes break as soon as they are idle.
     pub(crate) lanes_break_until: Duration,
     has_probed: bool,
-    /// The locks to release by force at the next turn.
+    /// The locks to release by force at the next pass.
     to_force: Vec<&'static str>,
 }
 
@@ -416,7 +416,7 @@ impl Host {
             let message = format!("client {} has not closed its connections in time", self.number);
             cx.io.fail(Rule::Deadline, None, message);
         }
-        self.next = self.next_turn(&process, now).min(close_deadline).max(now);
+        self.next = self.next_pass(&process, now).min(close_deadline).max(now);
         self.process = Some(process);
         if is_closed {
             cx.io.note(|| format!("client {} is closed", self.number));
@@ -425,7 +425,7 @@ impl Host {
         }
     }
 
-    fn next_turn(&self, process: &Process, now: Duration) -> Duration {
+    fn next_pass(&self, process: &Process, now: Duration) -> Duration {
         let callers = self.callers.iter().map(|caller| match &caller.call {
             Some(call) if call.result.is_some() => self.blocked_until,
             Some(call) => call.deadline.min(caller.next.max(self.blocked_until)),

@@ -31,7 +31,7 @@ fn the_claim_of_a_fixed_expiry_is_not_repeated_behind_a_locked_row() {
 }
 
 #[test]
-fn a_place_that_is_taken_after_its_last_cancel_is_cancelled_at_its_turn() {
+fn a_place_that_is_taken_after_its_last_cancel_is_cancelled_at_its_grant() {
     let features = [Cancel, LongHolds];
     let plans = plans("redis", &features, &[("stranded-requests", 50)]);
     assert_no_rule_is_broken(plans.map(|plan| Plan { has_long_queue: true, ..plan }).take(25));

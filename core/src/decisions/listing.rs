@@ -16,8 +16,8 @@ use crate::protocol::{Inspection, Request, Response, why};
 const BATCH_SIZE: usize = 64;
 /// The longest pattern. It is far beyond a pattern with a `*` around each letter of the longest name.
 const MAX_PATTERN_BYTES: usize = 4096;
-/// How many letters one turn of matching may compare at worst, which takes about a millisecond.
-const COMPARISONS_PER_TURN: usize = 500_000;
+/// How many letters one time slice of matching may compare at worst, which takes about a millisecond.
+const COMPARISONS_PER_SLICE: usize = 500_000;
 
 /// The names that a listing is about.
 #[derive(Clone, Debug)]
@@ -111,7 +111,7 @@ impl Listing {
     pub(crate) fn match_some(&mut self, prefix: &str) -> bool {
         let pattern_bytes = self.selection.pattern_bytes();
         let mut comparisons = 0;
-        while comparisons < COMPARISONS_PER_TURN
+        while comparisons < COMPARISONS_PER_SLICE
             && let Some(name) = self.unmatched.pop()
         {
             comparisons += pattern_bytes + name.len() * (1 + pattern_bytes.min(name.len()));

@@ -1,4 +1,4 @@
-//! Decides whose turn it is to run a periodic job.
+//! Decides whether a caller may run a periodic job.
 //!
 //! A job has a due time, by the server's clock. A caller may run it from half a period before that
 //! time, and a success moves the due time on by one period. An early run thus keeps the schedule,
@@ -55,9 +55,9 @@ fn due_time(marker: &Holder, period: u64, now: u64) -> Option<u64> {
     Some(last.due.saturating_sub(last.period).min(ended) + period)
 }
 
-/// A caller's right to run the job, and what its success records.
+/// A run of the job that is due, and what its success records.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Turn {
+pub(crate) struct Run {
     period: Duration,
     /// When the next run is due, in ms since 1970.
     next_due: u64,
@@ -65,8 +65,8 @@ pub(crate) struct Turn {
     pub(crate) replaces: Option<Arc<str>>,
 }
 
-impl Turn {
-    /// Returns the caller's turn, or `None` if the job is not due yet.
+impl Run {
+    /// Returns the caller's run, or `None` if the job is not due yet.
     ///
     /// Without a marker, only the `fence` of the caller's lease tells the server's time.
     pub(crate) fn of(period: Duration, marker: Option<&Holder>, fence: u64) -> Option<Self> {

@@ -565,7 +565,7 @@ impl<C> WaitTable<C> {
     }
 
     /// Fails the waiters of a lock whose outage has lasted too long. The wait loop sends one request
-    /// at a time, so a waiter may not get another turn while each request runs into its timeout.
+    /// at a time, so a waiter may never send again while each request runs into its timeout.
     fn fail_expired_outages(
         &mut self,
         name: &str,
@@ -627,8 +627,8 @@ impl<C> WaitTable<C> {
 
     /// Returns the waiter that joins instead of `id`, which is due; `None` if a poll goes first.
     ///
-    /// A server may be too slow only for a short TTL, and the retries of such joins would take every
-    /// turn. So a failed join lets a waiter go first that has a longer TTL and was due earlier.
+    /// A server may be too slow only for a short TTL, and the retries of such joins would starve all
+    /// others. So a failed join lets a waiter go first that has a longer TTL and was due earlier.
     fn next_join(&self, name: &str, id: u64) -> Option<u64> {
         let Some(failed) = self.waiters.get(&id).filter(|waiter| waiter.failures > 0) else {
             return Some(id);

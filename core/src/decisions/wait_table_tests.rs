@@ -113,20 +113,20 @@ fn failures_behind_two_joiners(response: &Result<Answer>) -> Vec<(Moment, u64)> 
 }
 
 #[test]
-fn an_outage_ends_the_wait_of_a_joining_caller_that_gets_no_turn() {
+fn an_outage_ends_the_wait_of_a_joining_caller_that_gets_no_request() {
     let failures = failures_behind_two_joiners(&Err(Error::unavailable("down")));
     assert_eq!(failures, [(Moment::NEVER, 30)]);
 }
 
 #[test]
-fn an_outage_ends_the_wait_of_a_queued_caller_that_gets_no_turn() {
+fn an_outage_ends_the_wait_of_a_queued_caller_that_gets_no_request() {
     let queued = queued(START, START + Duration::from_secs(8));
     // The outage counts from the first failure after the poll was due.
     assert_eq!(failures_behind_two_joiners(&Ok(queued)), [(Moment::NEVER, 40)]);
 }
 
 #[test]
-fn a_caller_that_got_no_turn_in_an_outage_times_out_with_the_outages_error() {
+fn a_caller_that_got_no_request_in_an_outage_times_out_with_the_outages_error() {
     let mut table = WaitTable::default();
     let down = || Error::unavailable("down");
     let (joining, _) = enter(&mut table, Moment::NEVER);
@@ -223,7 +223,7 @@ fn a_lease_that_has_expired_during_a_shared_poll_is_not_delivered() {
 }
 
 #[test]
-fn joins_that_keep_timing_out_leave_a_turn_to_a_longer_ttl() {
+fn joins_that_keep_timing_out_leave_a_request_to_a_longer_ttl() {
     for first_answer in [queued(START, START), Answer::Busy { retry_at: START }] {
         let (mut table, mut now) = (WaitTable::default(), START);
         for _ in 0..3 {
@@ -233,7 +233,7 @@ fn joins_that_keep_timing_out_leave_a_turn_to_a_longer_ttl() {
         }
         let (id, _) = enter(&mut table, Moment::NEVER);
         table.hand_to_engine(id, &Ok(first_answer), now, Token::generate);
-        let has_turn = (0..4).any(|_| {
+        let has_joined = (0..4).any(|_| {
             let task = plan(&mut table, now).task.unwrap();
             let ttl = task.ttl();
             now = now + ttl;
@@ -241,7 +241,7 @@ fn joins_that_keep_timing_out_leave_a_turn_to_a_longer_ttl() {
             table.handle_responses(responses, now, Token::generate);
             ttl == TTL
         });
-        assert!(has_turn, "{first_answer:?}");
+        assert!(has_joined, "{first_answer:?}");
     }
 }
 

@@ -482,7 +482,7 @@ impl OpenStore {
 
     fn checkpoint(&self) {
         let file = &self.file;
-        let Some(_turn) = file.checkpoint_mutex.lock(Moment::now()) else { return };
+        let Some(_checkpointing) = file.checkpoint_mutex.lock(Moment::now()) else { return };
         let deadline = Moment::now() + CLEANUP_TIMEOUT;
         let length = std::fs::metadata(&file.log).map_or(0, |log| log.len());
         let done = self

@@ -2,7 +2,7 @@
 //! block: each begins at once, and passes its outcome to a callback.
 //!
 //! Where possible, the loop's own thread sends an acquire or a release and reads its response
-//! ([`EventLoop`]). The engine does the rest. The callback runs in a turn of the loop or on the
+//! ([`EventLoop`]). The engine does the rest. The callback runs in a pass of the loop or on the
 //! engine's thread. It must be quick and must not block: store the outcome for the loop, and wake
 //! the loop. It runs once, unless the operation is cancelled first or the process forks.
 //!
@@ -345,7 +345,7 @@ impl Lock {
     }
 
     /// Takes the lock if it lingers in this client and no caller is using it. This saves even a
-    /// turn of the event loop.
+    /// pass of the event loop.
     #[doc(hidden)]
     pub fn take_lingering(&self) -> Option<Lease> {
         self.0.description.take_lingering().map(Lease)

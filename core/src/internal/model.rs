@@ -113,7 +113,7 @@ pub fn scripts() -> [Script; 20] {
         ("extend_shared", scripts::extend_shared()),
         ("extend_key", scripts::extend_key()),
         ("release_key", scripts::release_key()),
-        ("turn", scripts::turn()),
+        ("refresh_fence", scripts::refresh_fence()),
         ("inspect", scripts::inspect()),
         ("adopt", scripts::adopt()),
     ]

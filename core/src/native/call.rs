@@ -24,7 +24,7 @@ use crate::process::interrupt::{INTERRUPT_CHECK, Interrupt, interrupted};
 /// How long a caller blocks [briefly](Call::block_briefly). This exceeds a round trip to the other
 /// side of the earth.
 const BRIEF_BLOCK_LIMIT: Duration = Duration::from_millis(300);
-/// The engine counts as stalled if it takes no turn during this many checks of a late call. With
+/// The engine counts as stalled if it makes no pass during this many checks of a late call. With
 /// the first check, that is just under 1 s.
 const STALLED_CHECKS: u32 = 18;
 
@@ -103,7 +103,7 @@ impl Call {
     /// error is `Cancelled`.
     pub(crate) fn block(mut self, interrupt: Option<Interrupt<'_>>) -> Result<Outcome> {
         let (runs_handlers, late_at) = (interrupt.is_some(), self.expected_end);
-        let mut limit = Limit { interrupt, runs_handlers, late_at, turn: 0, idle_checks: 0 };
+        let mut limit = Limit { interrupt, runs_handlers, late_at, passes: 0, idle_checks: 0 };
         if let Some(outcome) = self.run_errands(&mut limit)? {
             return outcome;
         }
@@ -125,7 +125,7 @@ impl Call {
             interrupt,
             runs_handlers: false,
             late_at: Moment::NEVER,
-            turn: 0,
+            passes: 0,
             idle_checks: 0,
         };
         let outcome = self.run_errands(&mut limit).ok().flatten();
@@ -267,8 +267,8 @@ struct Limit<'a> {
     runs_handlers: bool,
     /// When to check the engine next.
     late_at: Moment,
-    /// The engine's last known turn, and the number of checks since it.
-    turn: u32,
+    /// The engine's last known count of passes, and the number of checks since it has changed.
+    passes: u32,
     idle_checks: u32,
 }
 
@@ -288,9 +288,10 @@ impl Limit<'_> {
         let now = Moment::now();
         let Some(session) = session.get().filter(|_| now >= self.late_at) else { return Ok(()) };
         // Count checks, not time: a process that was stopped has stopped its engine, too.
-        let turn = session.turns.load(Ordering::Relaxed);
-        self.idle_checks = if turn == self.turn { self.idle_checks + 1 } else { 0 };
-        (self.turn, self.late_at) = (turn, now + INTERRUPT_CHECK);
+        let passes = session.passes.load(Ordering::Relaxed);
+        self.idle_checks = if passes == self.passes { self.idle_checks + 1 } else { 0 };
+        self.passes = passes;
+        self.late_at = now + INTERRUPT_CHECK;
         session.wake.notify_one();
         if self.idle_checks < STALLED_CHECKS {
             return Ok(());

@@ -17,7 +17,7 @@ use crate::process::descriptor::RawFd;
 use crate::process::event_loop::{Connection, Ready, SharedLoop};
 use crate::protocol::ConnectionId;
 
-/// The most reads per turn, so that a server that never stops sending can't starve the loop's other
+/// The most reads per pass, so that a server that never stops sending can't starve the loop's other
 /// connections.
 const MAX_READS: u32 = 64;
 
@@ -30,7 +30,7 @@ pub(super) struct LoopLane {
     /// `None` once the lane is closed. Bytes are taken from the client under this mutex, so that
     /// the threads of one runtime write them in order.
     io: Mutex<Option<Io>>,
-    /// Whether the next turn has to read, even without a readiness event.
+    /// Whether the next pass has to read, even without a readiness event.
     is_due: AtomicBool,
 }
 
@@ -83,7 +83,7 @@ impl LoopLane {
         self.event_loop.request_flush();
     }
 
-    /// Takes a turn in the loop's place, and has the client check for late requests.
+    /// Runs a pass in the loop's place, and has the client check for late requests.
     pub(super) fn check(&self) {
         self.serve(Ready { readable: true, writable: true, ended: true }, true);
     }
@@ -168,7 +168,7 @@ impl LoopLane {
                 return true;
             }
         }
-        self.schedule_turn();
+        self.schedule_pass();
         has_received
     }
 
@@ -193,7 +193,7 @@ impl LoopLane {
                 // The next read fails too, and reports the error.
                 Err(_) => {
                     io.output.clear();
-                    self.schedule_turn();
+                    self.schedule_pass();
                     break false;
                 }
             }
@@ -204,14 +204,14 @@ impl LoopLane {
         }
     }
 
-    fn schedule_turn(&self) {
+    fn schedule_pass(&self) {
         self.is_due.store(true, Ordering::Release);
         self.event_loop.wake();
     }
 }
 
 impl Connection for LoopLane {
-    fn turn(&self, ready: Ready) -> bool {
+    fn run_pass(&self, ready: Ready) -> bool {
         let is_due =
             self.is_due.load(Ordering::Relaxed) && self.is_due.swap(false, Ordering::AcqRel);
         self.serve(Ready { readable: ready.readable || is_due, ..ready }, false)

@@ -45,12 +45,12 @@ pub(crate) struct Session {
     state: Mutex<State>,
     pub(super) store: Option<Store>,
     pub(super) dialer: Dialer,
-    /// Makes the engine's task take a turn.
+    /// Makes the engine's task run a pass.
     pub(super) wake: Arc<Notify>,
     /// Whether that task was started. A client that is never used starts no engine.
     is_running: AtomicBool,
-    /// Counts the task's turns, so that a blocked caller can tell whether the engine is stalled.
-    pub(super) turns: AtomicU32,
+    /// Counts the task's passes, so that a blocked caller can tell whether the engine is stalled.
+    pub(super) passes: AtomicU32,
 }
 
 /// The part of a session that its mutex protects.
@@ -62,7 +62,7 @@ pub(super) struct State {
     pub(super) end_callbacks: EndCallbacks,
     pub(super) loss_callbacks: LossCallbacks,
     pub(super) sockets: Sockets,
-    /// The task takes a turn by this moment.
+    /// The task runs a pass by this moment.
     pub(super) timer_at: Moment,
     /// Whether the program has dropped its client. Leases and calls may outlive that.
     pub(super) is_dropped: bool,
@@ -158,7 +158,7 @@ impl Session {
                 dialer,
                 wake,
                 is_running: AtomicBool::new(false),
-                turns: AtomicU32::new(0),
+                passes: AtomicU32::new(0),
             }
         });
         exit::close_at_exit(&session);

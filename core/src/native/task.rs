@@ -20,18 +20,18 @@ use crate::process::background::log_panic;
 use crate::process::signals::without_sigpipe;
 use crate::protocol::{ConnectionId, Input};
 
-/// How many reads one connection gets in a turn. A server that never stops sending must not starve
+/// How many reads one connection gets in a pass. A server that never stops sending must not starve
 /// timers and other clients.
 const MAX_READS: usize = 16;
 
-/// The pause after a turn has panicked. Repeated panics would otherwise keep a core busy.
+/// The pause after a pass has panicked. Repeated panics would otherwise keep a core busy.
 const PANIC_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A client's shared connections.
 pub(super) type Connections = BTreeMap<ConnectionId, Connection>;
 
-/// Access to the connections during one turn of the task.
-struct Turn<'a> {
+/// Access to the connections during one pass of the task.
+struct Pass<'a> {
     session: &'a Arc<Session>,
     connections: &'a mut Connections,
     deferred: &'a mut Deferred,
@@ -46,12 +46,12 @@ pub(super) async fn run(session: Arc<Session>) {
         while woken.as_mut().poll(cx).is_ready() {
             woken.set(session.wake.notified());
         }
-        session.turns.fetch_add(1, Ordering::Relaxed);
+        session.passes.fetch_add(1, Ordering::Relaxed);
         let mut next = Some(Moment::now() + PANIC_BACKOFF);
         session.serve(|deferred| {
             log_panic(|| {
                 let connections = &mut session.connections.lock();
-                next = Turn { session: &session, connections, deferred }.run(cx);
+                next = Pass { session: &session, connections, deferred }.run(cx);
             });
         });
         let Some(next) = next else { return Poll::Ready(()) };
@@ -95,9 +95,9 @@ pub(super) fn flush(session: &Arc<Session>) {
         if !was_due && connections.values().all(|connection| connection.output.is_empty()) {
             return;
         }
-        let mut turn = Turn { session, connections, deferred };
+        let mut pass = Pass { session, connections, deferred };
         // tokio-rustls writes by writev, which raises SIGPIPE if the server has closed the socket.
-        without_sigpipe(|| turn.write(&mut Context::from_waker(Waker::noop())));
+        without_sigpipe(|| pass.write(&mut Context::from_waker(Waker::noop())));
         deferred.wakes_task = true;
     });
 }
@@ -113,15 +113,15 @@ fn take_output(client: &mut Client, connections: &mut Connections) {
     }
 }
 
-/// What a turn does after a step of the client.
+/// What a pass does after a step of the client.
 enum Next {
     Handle(ConnectionEvent),
     /// Write, and then sleep until this moment. `None` ends the task.
     Sleep(Option<Moment>),
 }
 
-impl Turn<'_> {
-    /// Processes all pending I/O, and returns when the next turn is due; `None` if there is none.
+impl Pass<'_> {
+    /// Processes all pending I/O, and returns when the next pass is due; `None` if there is none.
     fn run(&mut self, cx: &mut Context<'_>) -> Option<Moment> {
         self.read(cx);
         let mut has_run_timers = false;
@@ -247,7 +247,7 @@ fn poll(
             break;
         }
     }
-    // An early turn is cheaper than the wake-ups of callers that would each set the timer again.
+    // An early pass is cheaper than the wake-ups of callers that would each set the timer again.
     let earlier = if state.timer_at > now { state.timer_at } else { Moment::NEVER };
     state.timer_at = earlier.min(state.client.poll_timeout());
     Next::Sleep((!state.is_dropped || !state.client.is_closed()).then_some(state.timer_at))

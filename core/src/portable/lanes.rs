@@ -106,7 +106,7 @@ impl Client {
     }
 
     /// While the client is corked, it writes nothing. Its requests then go out together, as those
-    /// of one turn of a native event loop do, and may form bundles.
+    /// of one pass of a native event loop do, and may form bundles.
     pub fn set_corked(&mut self, is_corked: bool) {
         self.callers.is_corked = is_corked;
         self.with_client(self.now, |_| ());

@@ -271,7 +271,7 @@ impl Client {
         self.inner.set_measuring(is_on);
     }
 
-    /// Moves the measurements into a batch. Call this after each turn, as only the batch is
+    /// Moves the measurements into a batch. Call this after each pass of the host, as only the batch is
     /// bounded.
     pub fn report(&mut self, batch: &mut Batch) {
         if let Some(mut measurements) = self.inner.take_measurements() {

@@ -75,7 +75,7 @@ fn start() -> Result<(Handle, tokio::sync::oneshot::Sender<()>)> {
     };
     let runtime = Builder::new_current_thread()
         .enable_all()
-        // By default, a busy runtime polls its sockets only after 61 turns. If turns are slow, a
+        // By default, a busy runtime polls its sockets only after 61 passes. If passes are slow, a
         // request would time out although its response has arrived.
         .event_interval(1)
         .on_thread_park(stop_if_stripped)
@@ -213,17 +213,17 @@ mod tests {
     use std::task::Poll;
 
     #[tokio::test]
-    async fn a_task_that_never_sleeps_sees_new_bytes_in_its_next_turn() {
+    async fn a_task_that_never_sleeps_sees_new_bytes_in_its_next_pass() {
         let (socket, mut peer) = UnixStream::pair().unwrap();
         socket.set_nonblocking(true).unwrap();
         let task = super::handle().unwrap().spawn(async move {
-            let (socket, mut turns) = (tokio::net::UnixStream::from_std(socket).unwrap(), 0);
+            let (socket, mut passes) = (tokio::net::UnixStream::from_std(socket).unwrap(), 0);
             peer.write_all(b"x").unwrap();
             poll_fn(|cx| {
-                turns += 1;
+                passes += 1;
                 cx.waker().wake_by_ref();
                 if socket.poll_read_ready(cx).is_ready() {
-                    Poll::Ready(turns)
+                    Poll::Ready(passes)
                 } else {
                     Poll::Pending
                 }

@@ -1,6 +1,8 @@
-//! Integrates with the event loop of another language. The loop watches one descriptor, and takes a
-//! [`turn`](EventLoop::turn) when it is readable. The loop's own thread writes and reads its
-//! connections: a hop to the engine's thread and back would take longer than the server does.
+//! Integrates with the event loop of another language. The loop watches one descriptor, and calls
+//! [`EventLoop::turn`] for one *pass* over its connections when that is readable.
+//!
+//! The loop's own thread writes and reads its connections: a hop to the engine's thread and back
+//! would take longer than the server does.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -17,10 +19,10 @@ use crate::process::engine;
 use crate::process::fork::{self, Inherited, ProcessLocal};
 use crate::process::poller::{MAY_READ_WITHOUT_POLL, Poller, ReadyEvents, Waker};
 
-/// The most events that one turn takes from the poller. The rest stay for the next turn.
+/// The most events that one pass takes from the poller. The rest stay for the next pass.
 pub(super) const MAX_EVENTS: usize = 64;
 pub(super) const WAKER: Token = Token(0);
-/// With up to this many connections, a turn reads each of them directly. With more, it first asks
+/// With up to this many connections, a pass reads each of them directly. With more, it first asks
 /// the poller which of them are readable.
 const MAX_DIRECT_READS: usize = 4;
 /// How long a loop has to flush batched requests before the engine does.
@@ -49,7 +51,7 @@ pub(crate) struct SharedLoop {
     /// Tells a runtime's loop to flush. Other loops check for unsent requests themselves
     /// ([`EventLoop::take_unsent`]).
     flusher: Option<Flusher>,
-    /// Whether `waker` was used since the last turn.
+    /// Whether `waker` was used since the last pass.
     woken: AtomicBool,
     /// Whether an engine task is scheduled to flush unsent requests.
     is_flush_scheduled: AtomicBool,
@@ -82,7 +84,7 @@ pub(crate) struct Ready {
 /// A connection that a loop's thread writes and reads.
 pub(crate) trait Connection: std::fmt::Debug + Send + Sync {
     /// Writes and reads as far as the connection is ready. Returns whether anything was received.
-    fn turn(&self, ready: Ready) -> bool;
+    fn run_pass(&self, ready: Ready) -> bool;
 
     /// Whether the connection expects no response or message, and has nothing left to write.
     fn is_idle(&self) -> bool;
@@ -90,7 +92,7 @@ pub(crate) trait Connection: std::fmt::Debug + Send + Sync {
     /// Sends the batched requests.
     fn flush(&self);
 
-    /// Called when the loop is dropped, after which there are no more turns.
+    /// Called when the loop is dropped, after which there are no more passes.
     fn loop_ended(&self);
 }
 
@@ -159,19 +161,19 @@ impl EventLoop {
     }
 
     /// Processes all ready I/O without blocking. Callbacks of operations are called here. In a
-    /// forked child, a turn does nothing.
+    /// forked child, a pass does nothing.
     pub fn turn(&self) {
         if !self.shared.belongs_to_this_process() {
             return;
         }
-        // Most turns are caused by a response, so reading directly saves a call to the poller.
+        // Most passes are caused by a response, so reading directly saves a call to the poller.
         let woken = self.shared.woken.swap(false, Ordering::AcqRel);
         let readable = Ready { readable: true, ..Ready::default() };
         let (mut has_received, mut may_miss_events) = (false, false);
         let all = self.shared.all();
         if MAY_READ_WITHOUT_POLL && all.len() <= MAX_DIRECT_READS {
             for connection in all {
-                has_received |= connection.turn(readable);
+                has_received |= connection.run_pass(readable);
                 // Unconsumed events keep the descriptor readable, but a Tokio runtime is notified of
                 // each event only once. It would miss that a socket is writable again, or was closed
                 // after a response. An idle connection finds that out with its next request.
@@ -188,10 +190,10 @@ impl EventLoop {
         for &(token, ready) in &*events {
             if token == WAKER {
                 for connection in self.shared.all() {
-                    connection.turn(Ready::default());
+                    connection.run_pass(Ready::default());
                 }
             } else if let Some(connection) = self.shared.connection(token) {
-                connection.turn(ready);
+                connection.run_pass(ready);
             }
         }
     }
@@ -288,7 +290,7 @@ impl SharedLoop {
     }
 
     /// Asks the loop to flush soon. If the loop has no flusher, call this on the loop's thread, or
-    /// before a turn.
+    /// before a pass.
     pub(crate) fn request_flush(self: &Arc<Self>) {
         match &self.flusher {
             None => self.unsent.store(true, Ordering::Relaxed),
@@ -354,7 +356,7 @@ mod tests {
     struct Busy(Mutex<Ready>);
 
     impl Connection for Busy {
-        fn turn(&self, ready: Ready) -> bool {
+        fn run_pass(&self, ready: Ready) -> bool {
             let mut known = self.0.lock();
             known.writable |= ready.writable;
             known.ended |= ready.ended;
@@ -380,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_runtime_sees_writability_in_the_same_turn_as_a_response() {
+    fn a_runtime_sees_writability_in_the_same_pass_as_a_response() {
         let event_loop = EventLoop::for_current_runtime(|| {}).unwrap();
         let (socket, mut server) = UnixStream::pair().unwrap();
         let (busy, token) = watch(&event_loop, &socket);
@@ -391,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn a_runtime_sees_a_close_in_the_same_turn_as_a_response() {
+    fn a_runtime_sees_a_close_in_the_same_pass_as_a_response() {
         let event_loop = EventLoop::for_current_runtime(|| {}).unwrap();
         let (socket, mut server) = UnixStream::pair().unwrap();
         let (busy, _) = watch(&event_loop, &socket);
@@ -402,7 +404,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_runtime_handles_more_events_than_fit_in_one_turn() {
+    async fn a_runtime_handles_more_events_than_fit_in_one_pass() {
         let event_loop = crate::process::runtimes::here().unwrap();
         let sockets: Vec<_> = (0..3 * MAX_EVENTS).map(|_| UnixStream::pair().unwrap()).collect();
         let busy: Vec<_> = sockets.iter().map(|(socket, _)| watch(&event_loop, socket).0).collect();

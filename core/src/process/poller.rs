@@ -75,7 +75,7 @@ impl Watched {
 
     /// Waits until the loop has work. Returns false if the runtime is shutting down.
     pub(super) async fn wait_for_events(&self) -> bool {
-        // Clear readiness before the turn, so that no event during the turn is missed.
+        // Clear readiness before the pass, so that no event during the pass is missed.
         self.0.readable().await.map(|mut ready| ready.clear_ready()).is_ok()
     }
 }

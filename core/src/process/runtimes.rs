@@ -1,5 +1,5 @@
 //! Gives each Tokio runtime, the engine's included, an [`EventLoop`] of its own. A task of the
-//! runtime takes the loop's turns, and sends the batched requests once the ready tasks have run.
+//! runtime runs the loop's passes, and sends the batched requests once the ready tasks have run.
 
 use std::collections::HashMap;
 use std::io;

@@ -394,7 +394,7 @@ impl Host {
         let weak = Arc::downgrade(&host);
         std::thread::spawn(move || {
             while let Some(host) = weak.upgrade() {
-                host.lock().unwrap().turn();
+                host.lock().unwrap().run_pass();
                 std::thread::sleep(Duration::from_millis(1));
             }
         });
@@ -405,7 +405,7 @@ impl Host {
         moment(self.started)
     }
 
-    fn turn(&mut self) {
+    fn run_pass(&mut self) {
         self.read();
         if self.client.wake_at() <= self.now() {
             self.client.wake(self.now());

@@ -40,19 +40,19 @@ impl Loop {
         (this, client)
     }
 
-    fn turn(&mut self, within: Duration) {
+    fn run_pass(&mut self, within: Duration) {
         // The poll is edge-triggered, so it reports only new events.
         let mut events = mio::Events::with_capacity(1);
         self.poll.poll(&mut events, Some(within)).unwrap();
         self.event_loop.turn();
     }
 
-    fn turn_until(&mut self, what: &str, mut is: impl FnMut() -> bool) {
+    fn run_until(&mut self, what: &str, mut is: impl FnMut() -> bool) {
         eventually(what, || {
             if self.event_loop.take_unsent() {
                 self.event_loop.flush();
             }
-            self.turn(Duration::from_millis(1));
+            self.run_pass(Duration::from_millis(1));
             is()
         });
     }
@@ -69,7 +69,7 @@ impl Loop {
             }
             assert!(Instant::now() < end, "no outcome");
             // Callbacks from the engine's thread don't wake this loop, so it needs a timeout.
-            self.turn(Duration::from_millis(20));
+            self.run_pass(Duration::from_millis(20));
         }
     }
 
@@ -234,7 +234,7 @@ fn a_wait_goes_on_in_the_engine_and_ends_by_the_holders_release() {
     let given_up = driver.begin(&client, "a", None, &send);
     driver.event_loop.flush();
     eventually("they wait", || {
-        driver.turn(Duration::from_millis(1));
+        driver.run_pass(Duration::from_millis(1));
         stage.waiters("a") == 2
     });
     drop(given_up);
@@ -256,7 +256,7 @@ fn subscribed_loop(stage: &Stage) -> (Loop, Client, Client) {
     let held = other.lock("a").acquire().unwrap();
     let (send, outcomes) = channel();
     let _waiting = driver.begin(&client, "a", None, &send);
-    driver.turn_until("its connection listens", || stage.caller_channels() == 1);
+    driver.run_until("its connection listens", || stage.caller_channels() == 1);
     // The confirmation of the subscription precedes the next reply on the loop's connection.
     driver.await_own_connection(&client);
     held.release().unwrap();
@@ -273,7 +273,7 @@ fn after_its_first_wait_a_loop_receives_grants_on_its_connection() {
     for _ in 0..3 {
         let held = other.lock("a").ttl(LONG_TTL).acquire().unwrap();
         let _waiting = driver.begin(&client, "a", None, &send);
-        driver.turn_until("a waiter is queued", || stage.waiters("a") == 1);
+        driver.run_until("a waiter is queued", || stage.waiters("a") == 1);
         assert!(stage.is_waiter_subscribed_directly());
         let (lease, calls) = stage.count_script_calls(|| {
             held.release().unwrap();
@@ -285,20 +285,20 @@ fn after_its_first_wait_a_loop_receives_grants_on_its_connection() {
     // Now a wait is cancelled, a connection is killed, and the client is closed.
     let held = other.lock("a").ttl(LONG_TTL).acquire().unwrap();
     let waiting = driver.begin(&client, "a", None, &send);
-    driver.turn_until("a waiter is queued", || stage.waiters("a") == 1);
+    driver.run_until("a waiter is queued", || stage.waiters("a") == 1);
     drop(waiting);
-    driver.turn_until("it leaves", || stage.waiters("a") == 0);
+    driver.run_until("it leaves", || stage.waiters("a") == 0);
     let _waiting = driver.begin(&client, "a", None, &send);
-    driver.turn_until("a waiter is queued", || stage.waiters("a") == 1);
+    driver.run_until("a waiter is queued", || stage.waiters("a") == 1);
     let _: u64 = stage.query("CLIENT KILL TYPE pubsub");
-    driver.turn_until(
+    driver.run_until(
         "the engine waits in its place",
         || matches!(&stage.listeners()[..], [one] if !is_caller_id(one)),
     );
     held.release().unwrap();
     let lease = driver.next(&outcomes).unwrap();
     let _waiting = driver.begin(&client, "a", None, &send);
-    driver.turn_until("a waiter is queued", || stage.waiters("a") == 1);
+    driver.run_until("a waiter is queued", || stage.waiters("a") == 1);
     client.close();
     assert_eq!(driver.next(&outcomes).unwrap_err().kind(), ErrorKind::Closed);
     drop(lease);
@@ -314,7 +314,7 @@ fn the_engine_finds_and_renews_a_grant_while_the_loop_is_blocked() {
     let lock = client.lock("a").ttl(RENEWED_TTL);
     let done = move |outcome| drop(send.send(outcome));
     let _waiting = lock.begin_acquire(&driver.event_loop, None, done).unwrap();
-    driver.turn_until("a waiter is queued", || stage.waiters("a") == 1);
+    driver.run_until("a waiter is queued", || stage.waiters("a") == 1);
     // The loop owns the attempt until it has read the "queued" reply, which precedes this one.
     let behind = driver.acquire(&client, "b").unwrap();
     driver.release(&behind).unwrap();
@@ -441,7 +441,7 @@ fn closing_right_after_waits_were_given_up_leaves_nothing() {
         let (send, outcomes) = channel();
         let waiting: Vec<_> = (0..40).map(|_| driver.begin(&client, "a", None, &send)).collect();
         if round % 2 == 1 {
-            driver.turn_until("some wait", || stage.waiters("a") > 10);
+            driver.run_until("some wait", || stage.waiters("a") > 10);
         }
         drop(waiting);
         let _released = driver.begin_release(&held, None);
@@ -583,14 +583,14 @@ mod ci {
         let mut first = None;
         eventually("a waiter relies on the loop's connection", || {
             drop(first.take());
-            driver.turn_until("the queue is empty", || stage.waiters("a") == 0);
+            driver.run_until("the queue is empty", || stage.waiters("a") == 0);
             first = Some(driver.begin(&client, "a", None, &send));
-            driver.turn_until("a waiter is queued", || stage.waiters("a") == 1);
+            driver.run_until("a waiter is queued", || stage.waiters("a") == 1);
             stage.is_waiter_subscribed_directly()
         });
         let second = other.lock("a").ttl(LONG_TTL);
         let second = std::thread::spawn(move || second.acquire());
-        driver.turn_until("both wait by their engines", || {
+        driver.run_until("both wait by their engines", || {
             let listeners = stage.listeners();
             listeners.len() == 2 && !listeners.iter().any(|id| is_caller_id(id))
         });

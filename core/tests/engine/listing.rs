@@ -31,7 +31,7 @@ fn a_pattern_has_at_most_4096_bytes() {
 }
 
 #[test]
-fn a_listing_that_matches_in_several_turns_is_whole() {
+fn a_listing_that_matches_in_several_slices_is_whole() {
     let stage = Stage::new();
     let folder = fencelock_testserver::create_dir();
     for url in [stage.url(), format!("file:{}/locks", folder.display()), "memory:".to_owned()] {

@@ -10,7 +10,7 @@ use crate::common::{LONG_TTL, Stage, eventually, patient};
 
 const MARKER: &str = "GET job:every:done";
 
-fn await_turn(client: &Client) -> Lease {
+fn await_run(client: &Client) -> Lease {
     let settings = LockSettings { every: Some(Duration::from_secs(1)), ..LockSettings::default() };
     let (lock, mut lease) = (client.lock("job").ttl(LONG_TTL).settings(&settings), None);
     eventually("the job is due", || {
@@ -23,10 +23,10 @@ fn await_turn(client: &Client) -> Lease {
 /// Returns a client whose job has succeeded once, and the lease of its second run.
 fn second_run(stage: &Stage) -> (Client, Lease) {
     let client = Client::connect_with(&stage.url(), patient()).unwrap();
-    let first = await_turn(&client);
+    let first = await_run(&client);
     first.mark_done_with(None).unwrap();
     first.release().unwrap();
-    let second = await_turn(&client);
+    let second = await_run(&client);
     (client, second)
 }
 

@@ -50,8 +50,8 @@
 //! |  | recorded before set, or refused ⚔ | `faults::without_memory_nothing_is_granted_and_no_lease_is_lost`, `faults::a_shorter_extension_needs_no_record` |
 //! |  | makes `…f` outlast the lock | `holding::extend_keeps_the_fence_remembered` |
 //! | extend_key, release_key | as extend and release, by the lock's key | `moving::a_lease_is_extended_and_released_by_its_key_alone` |
-//! | turn | greater fences, for the holder only; reports waiters | `turn::each_turn_gives_the_holder_a_greater_fence_and_reports_waiters` |
-//! |  | answers under OOM ⚔ | `turn::without_memory_a_lock_lingers_on` |
+//! | refresh_fence | greater fences, for the holder only; reports waiters | `refresh_fence::each_refresh_gives_the_holder_a_greater_fence_and_reports_waiters` |
+//! |  | answers under OOM ⚔ | `refresh_fence::without_memory_a_lock_lingers_on` |
 //! | acquire_fixed, expire | what a cancel spares ⚔; by the lock's key | `fixed::*` |
 //! | reclaim | restores only in the pause, never after a release, and hands nothing on in it | `reclaim::*` |
 //! | supersede | spares a newer marker | `adopt::a_late_marker_does_not_replace_a_newer_one` |
@@ -79,7 +79,7 @@ mod marks;
 mod moving;
 mod queue;
 mod reclaim;
+mod refresh_fence;
 mod sets;
 mod stage;
-mod turn;
 mod walk;

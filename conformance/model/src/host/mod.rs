@@ -302,7 +302,7 @@ impl World {
         ctx.observe(if ctx.is_message { Seen::GrantByMessage } else { Seen::GrantByReply });
         self.note_lease(&seen.token, fence, seen.until, ctx);
         if lingers {
-            self.check_turn(ctx);
+            self.check_sublease(ctx);
         }
     }
 

@@ -153,7 +153,7 @@ impl Caller {
     pub(super) fn end_detach(&mut self, result: &Event, process: &Process, cx: &mut Context<'_>) {
         let (Some(mut detached), now) = (self.passing.detaching.take(), cx.io.now) else { return };
         if matches!(result, Event::Done { .. }) {
-            // A lease that keeps its lock for long is delivered, so that others get a turn.
+            // A lease that keeps its lock for long is delivered, so that others get the lock.
             let is_long = detached.holding.until > now + ms(10_000);
             let mut at = now;
             for _ in 0..self.rng.number(u64::from(is_long)..4) {

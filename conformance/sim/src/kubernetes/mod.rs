@@ -143,7 +143,7 @@ fn may_reorder(before: &Value, after: &Value, skew: Duration) -> bool {
         0 => false,
         // The clients of a server whose clock is ahead see a dead holder's lease end sooner.
         1 => was_held && skew >= Duration::from_secs(1),
-        // Behind a dead waiter, the turns of the others are only 50 ms apart.
+        // Behind a dead waiter, the takeovers of the others are only 50 ms apart.
         _ => true,
     }
 }

@@ -49,7 +49,7 @@ pub enum Overload {
 pub(super) enum Wish {
     /// It gets its lease, and keeps it until a [`Step::Release`].
     Hold { is_shared: bool },
-    /// It waits without a limit, and gets the lock in its turn.
+    /// It waits without a limit, and gets the lock in the queue's order.
     Wait,
     /// It gets the free lock within this time, or an error that names the backlog.
     Try(Duration),
@@ -191,7 +191,7 @@ impl Script {
                 self.add(after(20), locks, Step::Unblock);
             }
             Overload::Queue => {
-                // On the other backends, each turn takes a poll, or reads the whole queue.
+                // On the other backends, each hand-over takes a poll, or reads the whole queue.
                 let is_pushed = servers.profile().handover == Handover::Message;
                 let (lock, count) = (&locks[..1], if is_pushed { locks.len() } else { 30 });
                 self.add(ms(500), lock, Step::Block);

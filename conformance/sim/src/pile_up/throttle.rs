@@ -15,7 +15,7 @@ use crate::plan::Fault;
 const PREFIX: &str = "job-";
 const DIGITS: usize = 5;
 /// How many names a node reads from one connection before it turns to the next.
-const NAMES_PER_TURN: usize = 4;
+const NAMES_PER_READ: usize = 4;
 
 pub(super) fn name_of(lock: u32) -> String {
     format!("{PREFIX}{lock:0DIGITS$}")
@@ -109,8 +109,8 @@ impl Deployment for Throttled {
                 && let Some((socket, mut bytes)) = node.unread.pop_front()
                 && io.network.socket(socket).is_open_at_node
             {
-                let next_turn = charged_names(&bytes).nth(NAMES_PER_TURN);
-                node.unread.extend(next_turn.map(|(at, _)| (socket, bytes.split_off(at))));
+                let next_read = charged_names(&bytes).nth(NAMES_PER_READ);
+                node.unread.extend(next_read.map(|(at, _)| (socket, bytes.split_off(at))));
                 node.busy_until =
                     charged_names(&bytes).fold(io.now, |at, _| at + self.time_per_name);
                 self.work.extend(charged_names(&bytes).map(|(_, lock)| (io.now, lock)));

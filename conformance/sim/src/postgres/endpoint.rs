@@ -115,7 +115,7 @@ impl Endpoint {
             (Request::Terminate, None, _) if connection.waiting.is_empty() => {
                 self.close(socket, None);
             }
-            // PgBouncer doesn't read from a waiting client, and so sees its end only after its turn.
+            // PgBouncer doesn't read from a waiting client, and so sees its end only once it has a session.
             (request, None, Some(pool)) => {
                 if connection.waiting.is_empty() {
                     pool.enqueue(socket, now);
@@ -170,7 +170,7 @@ impl Endpoint {
 
     /// When [`poll_event`](Self::poll_event) has more to do without further input.
     pub fn next_timeout(&self) -> Duration {
-        self.server.next_timeout().min(self.next_turn())
+        self.server.next_timeout().min(self.next_loan())
     }
 
     /// Runs what is due, and returns the next event.

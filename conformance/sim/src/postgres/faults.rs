@@ -109,7 +109,7 @@ impl Postgres {
             }
             ("crowded-pool", Some(pool)) => {
                 (pool.crowded_until, pool.delay) = (until, length / rng.pick(&[1, 4, 20]));
-                // A call waits for the turn of the previous batch, for its own, and for `use()`.
+                // A call waits for the session of the previous batch, for its own, and for `use()`.
                 let outage = (pool.delay * 4).min(length) + ms(100);
                 Disturbance { response_time: pool.delay * 2, ..delayed(outage) }
             }

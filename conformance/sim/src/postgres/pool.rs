@@ -12,7 +12,7 @@ use crate::network::SocketId;
 pub(super) struct Pool {
     /// Whether clients fail while the server is down, as after a failed login, or wait for it.
     fails_fast: bool,
-    /// The clients that wait for a session, each with the earliest time of its turn.
+    /// The clients that wait for a session, each with the earliest time at which it gets one.
     queue: VecDeque<(Duration, SocketId)>,
     pub(super) down_until: Duration,
     /// Until when logins fail, as there are too many connections.
@@ -35,13 +35,13 @@ impl Pool {
 
 impl Endpoint {
     /// When the next waiting client gets a session, or an error.
-    pub(super) fn next_turn(&self) -> Duration {
+    pub(super) fn next_loan(&self) -> Duration {
         let pool = self.pool.as_ref().filter(|it| it.fails_fast || self.server.primary().is_some());
-        pool.and_then(|pool| pool.queue.front()).map_or(Duration::MAX, |(turn, _)| *turn)
+        pool.and_then(|pool| pool.queue.front()).map_or(Duration::MAX, |(at, _)| *at)
     }
 
     pub(super) fn lend_sessions(&mut self, now: Duration) {
-        while self.next_turn() <= now
+        while self.next_loan() <= now
             && let Some((_, socket)) = self.pool.as_mut().and_then(|pool| pool.queue.pop_front())
         {
             let Some(pid) = self.free_session(now) else {

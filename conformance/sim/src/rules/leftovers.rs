@@ -177,7 +177,7 @@ fn deadline(
         && faults.0.iter().any(|one| one.restarts_sessions && one.overlaps(since, cx.io.now));
     let bound = if is_orphaned { bound + owner.ttl.max(MIN_SESSION_TIMEOUT) } else { bound };
     // A delayed request can arrive after its cancel, which is repeated a second and a TTL later.
-    // A place that is taken after that is cancelled at its turn.
+    // A place that is taken after that is cancelled when it is granted.
     if may_be_late {
         let seen = sighting.first_seen;
         // On PostgreSQL, a cancel would also free the lock that a fixed expiry keeps, so none is sent.

@@ -23,7 +23,7 @@ use crate::world::Context;
 /// The time between two looks. It is shorter than any TTL, so a look sees each lease that expires.
 pub(crate) const LOOK_INTERVAL: Duration = ms(200);
 
-/// Checks the locks whose turn it is.
+/// Checks the locks that are due for a look.
 pub(crate) fn look(cx: &mut Context<'_>) {
     for lock in cx.history.acquires.take_due_locks(cx.io.now) {
         look_at(&lock, cx);

@@ -155,7 +155,7 @@ fn client_with_long_names(count: usize) -> (Client, usize) {
 }
 
 #[test]
-fn a_turn_of_matching_does_not_grow_with_the_number_of_names() {
+fn a_slice_of_matching_does_not_grow_with_the_number_of_names() {
     let [few, many] = [100, 800].map(|count| {
         let (mut client, mut longest) = client_with_long_names(count);
         while client.poll_timeout() <= client.now {
@@ -166,7 +166,7 @@ fn a_turn_of_matching_does_not_grow_with_the_number_of_names() {
         assert!(matches!(&ended[..], [(1, Ok(Outcome::Inspections(locks)))] if locks.len() == 1));
         longest
     });
-    assert!(many <= 2 * few, "the longest turn grows from {few} to {many} steps");
+    assert!(many <= 2 * few, "the longest slice grows from {few} to {many} steps");
 }
 
 #[test]

@@ -199,12 +199,12 @@ impl SlowServer {
                 }
                 Some(event @ (Event::Reset(_) | Event::Failed { .. })) => panic!("{event:?}"),
                 Some(_) => {}
-                None => self.take_turn(client),
+                None => self.step(client),
             }
         }
     }
 
-    fn take_turn(&mut self, client: &mut Client) {
+    fn step(&mut self, client: &mut Client) {
         self.unsent.extend(replies(client, |token, words| {
             if words.iter().filter(|word| word.starts_with("fl1-")).count() > 1 {
                 format!("*4\r\n+set\r\n$1\r\n7\r\n:10000\r\n${}\r\n{token}\r\n", token.len())
@@ -313,7 +313,7 @@ fn a_close_in_a_backlog_sends_all_releases_and_awaits_them() {
     (51..1000).for_each(|call| client.acquire(call, &lock(&client, call), None, now));
     client.close(1000, Duration::ZERO, now);
     while client.next_event().is_some() {}
-    server.take_turn(&mut client);
+    server.step(&mut client);
     assert_eq!(server.holders.len(), 0, "releases wait in the backlog");
     server.run_until(&mut client, |event| matches!(event, Event::Close(_)));
     // The login of a spare connection may remain.

@@ -30,8 +30,8 @@ impl Job {
             held: now.checked_sub(*written).map(Duration::from_millis),
             ..marker(label, START + now)
         });
-        let turn = Turn::of(Duration::from_millis(period), marker.as_ref(), (START + now) * 1000);
-        turn.map(|turn| self.marker = Some((turn.marker_label("host"), now))).is_some()
+        let run = Run::of(Duration::from_millis(period), marker.as_ref(), (START + now) * 1000);
+        run.map(|run| self.marker = Some((run.marker_label("host"), now))).is_some()
     }
 }
 
@@ -99,15 +99,15 @@ fn callers_with_different_periods_each_keep_their_distance_to_the_last_run() {
 #[test]
 fn an_unreadable_marker_is_replaced() {
     for label in ["", "host", "every=1 due=soon host", "every=1 due=18446744073709551615 host"] {
-        let turn = Turn::of(Duration::from_millis(PERIOD), Some(&marker(label, START)), 0).unwrap();
-        assert_eq!((turn.next_due, turn.replaces.as_deref()), (START + PERIOD, Some("marker")));
+        let run = Run::of(Duration::from_millis(PERIOD), Some(&marker(label, START)), 0).unwrap();
+        assert_eq!((run.next_due, run.replaces.as_deref()), (START + PERIOD, Some("marker")));
     }
 }
 
 #[test]
 fn the_last_success_keeps_any_label() {
-    let turn = Turn::of(Duration::from_millis(PERIOD), None, START * 1000).unwrap();
-    let last = LastSuccess::of(&marker(&turn.marker_label("web 1 due=5"), START)).unwrap();
+    let run = Run::of(Duration::from_millis(PERIOD), None, START * 1000).unwrap();
+    let last = LastSuccess::of(&marker(&run.marker_label("web 1 due=5"), START)).unwrap();
     assert_eq!((&*last.host, whole_ms(last.period)), ("web 1 due=5", PERIOD));
     assert_eq!(whole_ms(last.at), START - 7000);
 }

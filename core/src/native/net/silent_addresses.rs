@@ -27,8 +27,8 @@ pub(super) fn move_to_end(addresses: &mut [SocketAddr]) {
     let count = COUNT.load(Ordering::Relaxed);
     addresses.sort_by_cached_key(|&address| {
         let hash = hash(address);
-        let mut turns = count.saturating_sub(CAPACITY)..count;
-        turns.rfind(|turn| SILENT[turn % CAPACITY].load(Ordering::Relaxed) == hash)
+        let mut entries = count.saturating_sub(CAPACITY)..count;
+        entries.rfind(|entry| SILENT[entry % CAPACITY].load(Ordering::Relaxed) == hash)
     });
 }
 
@@ -49,8 +49,8 @@ impl FirstAnswer {
 impl Drop for FirstAnswer {
     fn drop(&mut self) {
         if let Some(address) = self.0 {
-            let turn = COUNT.fetch_add(1, Ordering::Relaxed);
-            SILENT[turn % CAPACITY].store(hash(address), Ordering::Relaxed);
+            let entry = COUNT.fetch_add(1, Ordering::Relaxed);
+            SILENT[entry % CAPACITY].store(hash(address), Ordering::Relaxed);
         }
     }
 }
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_address_gets_its_turn_until_one_answers() {
+    fn each_address_is_tried_until_one_answers() {
         let all = [1, 2, 3].map(|host| SocketAddr::from(([127, 0, 9, host], 1)));
         let try_first = |answers: bool| {
             let mut addresses = all;

@@ -77,13 +77,13 @@ fn interleave_families(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
     let first = addresses.first().is_some_and(SocketAddr::is_ipv6);
     let (mut same, mut other): (Vec<_>, Vec<_>) =
         addresses.iter().copied().partition(|address| address.is_ipv6() == first);
-    let mut turns = Vec::with_capacity(addresses.len());
+    let mut interleaved = Vec::with_capacity(addresses.len());
     (same, other) = (same.into_iter().rev().collect(), other.into_iter().rev().collect());
-    while turns.len() < addresses.len() {
-        turns.extend(same.pop());
-        turns.extend(other.pop());
+    while interleaved.len() < addresses.len() {
+        interleaved.extend(same.pop());
+        interleaved.extend(other.pop());
     }
-    turns
+    interleaved
 }
 
 /// Connects to one of the addresses, and returns how long that took. Each attempt starts shortly

@@ -36,7 +36,7 @@ impl Deref for ReadyEvents {
     }
 }
 
-/// The channel that notifies a loop to take a turn.
+/// The channel that notifies a loop to run a pass.
 #[derive(Debug)]
 enum Notifier {
     Task(Notify),

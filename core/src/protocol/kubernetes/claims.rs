@@ -11,7 +11,7 @@ use super::locks::{Lock, Outcome, View};
 use super::names::{holder_id, id_of};
 use super::patches::Names;
 use super::record::{Place, Record, micros};
-use super::{Leases, patches, turn};
+use super::{Leases, patches, takeover};
 use crate::base::clock::{Moment, valid_until};
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::protocol::tasks::{now, sleep_until};
@@ -70,7 +70,7 @@ impl Leases {
         }
         if let Some(old) = &claim.adopts {
             let is_there = record.is_held_by(&id_of(&old.token)) && record.fence == old.fence;
-            let is_valid = is_there && turn::is_held(record, self.times(view));
+            let is_valid = is_there && takeover::is_held(record, self.times(view));
             return if is_valid { Step::Take } else { Step::GiveUp };
         }
         if let (Some(old), Some(holder)) = (&claim.supersedes, record.holder())
@@ -80,7 +80,7 @@ impl Leases {
         }
         let rank = record.rank_of(&id);
         let ahead = &record.queue[..rank.unwrap_or(record.queue.len())];
-        let time = turn::wait(record, ahead.len(), self.times_behind(view, ahead));
+        let time = takeover::wait(record, ahead.len(), self.times_behind(view, ahead));
         match rank {
             _ if time.is_zero() => Step::Take,
             Some(rank) => Step::Wait { ticket: record.queue[rank].ticket, time },
@@ -111,7 +111,7 @@ impl Leases {
         if known.is_trusted && is_enough { Ok(known) } else { self.read(lock, deadline).await }
     }
 
-    /// Takes the lock if it is the claim's turn, and otherwise does what `entry` says.
+    /// Takes the lock if the claim may have it now, and otherwise does what `entry` says.
     pub(super) async fn advance(
         self: &Arc<Self>,
         lock: &Arc<Lock>,

@@ -9,7 +9,7 @@ use super::errors::{contended, garbled, unsupported};
 use super::locks::{Holding, Lock, Outcome};
 use super::names::{holder_id, id_of};
 use super::record::Record;
-use super::{Leases, MIN_CHANGE_TIME, patches, turn};
+use super::{Leases, MIN_CHANGE_TIME, patches, takeover};
 use crate::base::clock::{Moment, valid_until};
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::options::MIN_TTL;
@@ -96,7 +96,7 @@ impl Leases {
     fn next_renewal(&self, lock: &Lock, claim: &Claim) -> Option<serde_json::Value> {
         let mut state = lock.state();
         let holding = state.holding.as_mut().filter(|own| own.token == claim.token)?;
-        holding.renewed = turn::next_renew_time(holding.renewed, self.api.time());
+        holding.renewed = takeover::next_renew_time(holding.renewed, self.api.time());
         Some(patches::renew(claim, &holding.identity, holding.seconds, holding.renewed))
     }
 
@@ -195,7 +195,7 @@ impl Leases {
             let Some(record) = &view.record else { return Ok(false) };
             let is_meant = |holder: &&str| id.is_none_or(|id| holder_id(holder) == id);
             let Some(holder) = record.holder().filter(is_meant) else { return Ok(false) };
-            let was_held = turn::is_held(record, self.times(&view));
+            let was_held = takeover::is_held(record, self.times(&view));
             // This release must not arrive late: another library may use the identity again.
             if self.send_release(&lock, &self.release_call(&lock, holder), deadline).await? {
                 let own = lock.state().holding.take_if(|own| record.is_held_by(&id_of(&own.token)));

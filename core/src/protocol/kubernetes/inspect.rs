@@ -12,8 +12,8 @@ use super::errors::refusal;
 use super::locks::View;
 use super::names::{HOLDER, holder_id, short_id};
 use super::record::{Place, Record, micros};
-use super::turn::Times;
-use super::{Leases, turn};
+use super::takeover::Times;
+use super::{Leases, takeover};
 use crate::base::clock::Moment;
 use crate::base::error::{ErrorKind, Result};
 use crate::base::percent;
@@ -70,7 +70,7 @@ impl Leases {
         let lock = self.locks.get(name);
         let is_enough = |view: &View| {
             let (record, times) = (view.record.clone().unwrap_or_default(), self.times(view));
-            if turn::is_held(&record, times) {
+            if takeover::is_held(&record, times) {
                 return lock.state().is_current(record.duration());
             }
             // Only a read shows that a lease has run out, as the watch may have missed a renewal.
@@ -79,7 +79,7 @@ impl Leases {
                 unchanged: times.unchanged.saturating_sub(age),
                 server: times.server.saturating_sub(age),
             };
-            !turn::is_held(&record, then) && lock.state().is_current(Duration::MAX)
+            !takeover::is_held(&record, then) && lock.state().is_current(Duration::MAX)
         };
         // The engine takes any response for the end of an outage, so it must come from the server.
         let is_failing = self.is_failing.load(Ordering::Relaxed);
@@ -93,7 +93,7 @@ impl Leases {
 
     fn inspection(&self, name: &str, view: View) -> Inspection {
         let (times, record) = (self.times(&view), view.record.unwrap_or_default());
-        let holder = holder(&record, times.server).filter(|_| turn::is_held(&record, times));
+        let holder = holder(&record, times.server).filter(|_| takeover::is_held(&record, times));
         let waiters = record.queue.len() as u64;
         Inspection::new(name.to_owned(), holder.into_iter().collect(), waiters)
     }

@@ -13,7 +13,7 @@ use super::errors::refusal;
 use super::guard::Guard;
 use super::names::object_name;
 use super::record::{Place, Record, is_later};
-use super::turn::Times;
+use super::takeover::Times;
 use super::watch::Watch;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
@@ -55,7 +55,7 @@ pub(super) struct Lock {
 pub(super) struct State {
     pub(super) view: Option<View>,
     pub(super) holding: Option<Holding>,
-    /// The ids of the claims whose withdrawal has not had its turn. The value is true if an earlier
+    /// The ids of the claims whose withdrawal has not run yet. The value is true if an earlier
     /// withdrawal has already removed the claim.
     pub(super) leaving: BTreeMap<String, bool>,
     pub(super) watch: Option<Watch>,

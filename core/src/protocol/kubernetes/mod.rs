@@ -1,10 +1,10 @@
 //! Kubernetes: a lock is a Lease, which clients change by guarded patches
 //! (`docs/stores/kubernetes.md`). The server ends no lease and grants nothing, so each waiter
-//! decides when its turn has come.
+//! decides when it may take the lock.
 //!
 //! - `cluster` has the settings, `http` a connection, and `api` sends requests on a pool of them.
 //!   `version` refuses old servers, and `denials` decides whether a 403 will pass.
-//! - `record` parses a Lease, `patches` builds the writes, and `turn` decides who may take it.
+//! - `record` parses a Lease, `patches` builds the writes, and `takeover` says who may take it.
 //! - `locks` remembers what this client has seen of each Lease, and `watch` keeps that current.
 //! - `claims` acquires and withdraws, `holding` renews and releases, and `tidy` deletes old Leases.
 //!   `guard` tells a holder of its loss.
@@ -28,10 +28,10 @@ mod record;
 #[cfg(test)]
 mod retry_tests;
 mod server_clock;
+mod takeover;
 #[cfg(test)]
 mod tests;
 mod tidy;
-mod turn;
 mod version;
 mod watch;
 

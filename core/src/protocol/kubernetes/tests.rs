@@ -11,8 +11,8 @@ use super::http::Parser;
 use super::names::{is_object_name, object_name};
 use super::record::{Record, format_time};
 use super::server_clock::ServerClock;
+use super::takeover::{Times, next_renew_time, wait};
 use super::tidy::is_unused;
-use super::turn::{Times, next_renew_time, wait};
 use crate::base::clock::Moment;
 
 const STAMP: Duration = Duration::from_secs(1_800_000_000);

@@ -481,10 +481,11 @@ impl CommandBuilder {
 
     /// Gets a new fence for a held lock, and whether another client waits for it.
     pub fn refresh_fence(&self, claim: &Claim) -> Call {
+        // `turn` is the action by which `lua/reclaim.lua` does the work of this script.
         if let Some(call) = self.reclaim(claim, "turn") {
             return call;
         }
-        let mut call = self.granting_call(scripts::turn(), &claim.name, "fq");
+        let mut call = self.granting_call(scripts::refresh_fence(), &claim.name, "fq");
         call.command.arg(claim.token.as_bytes()).number(claim.ttl_ms);
         self.with_retention(call, 2)
     }

@@ -372,9 +372,9 @@ pub(super) fn number_of_expire(reply: &Reply) -> Result<i64> {
 pub(crate) fn read_fence_refresh(reply: &Reply) -> Result<Option<(u64, bool)>> {
     if let Some(parts) = reply.list() {
         let read = || Some((parts.first()?.unsigned()?, parts.get(1)?.int()? != 0));
-        return read().map(Some).ok_or_else(|| unparsable_reply("turn"));
+        return read().map(Some).ok_or_else(|| unparsable_reply("refresh_fence"));
     }
-    if reply.int() == Some(0) { Ok(None) } else { Err(unparsable_reply("turn")) }
+    if reply.int() == Some(0) { Ok(None) } else { Err(unparsable_reply("refresh_fence")) }
 }
 
 /// Splits the reply to a batch of renewals into one result for each lease.

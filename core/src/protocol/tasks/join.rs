@@ -31,15 +31,15 @@ mod tests {
 
     #[tokio::test]
     async fn futures_run_concurrently_and_outputs_keep_their_order() {
-        let turns = [const { Notify::const_new() }; 3];
+        let gates = [const { Notify::const_new() }; 3];
         // Each future waits for the one after it, so they finish in reverse order.
         let work = |place: usize| {
-            let turns = &turns;
+            let gates = &gates;
             async move {
                 if place < 2 {
-                    turns[place + 1].notified().await;
+                    gates[place + 1].notified().await;
                 }
-                turns[place].notify_one();
+                gates[place].notify_one();
                 place
             }
         };

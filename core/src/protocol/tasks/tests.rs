@@ -344,13 +344,13 @@ fn withdrawal_is_retried_and_drained_by_its_first_success() {
 fn busy_run() -> Vec<String> {
     let mut driver = TestDriver::new(|_, _| {
         Box::pin(async {
-            let turn = Arc::new(tokio::sync::Mutex::new(()));
+            let mutex = Arc::new(tokio::sync::Mutex::new(()));
             for number in 0..20 {
-                let turn = turn.clone();
+                let mutex = mutex.clone();
                 spawn(async move {
                     let stream = connect(dial()).await.unwrap();
                     sleep(ms(number % 3)).await;
-                    let _turn = turn.lock().await;
+                    let _guard = mutex.lock().await;
                     yield_now().await;
                     stream.write(number.to_string().as_bytes());
                 });

@@ -25,7 +25,7 @@ use crate::protocol::{Answer, Claim, Granted, Mode, Obstacle, mode_conflict, tas
 /// and a broken connection triggers a poll at once.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// The limits of the pause before a contender retries to take a slot, if none was free although
-/// its turn has come. The pause grows with the time since the first try.
+/// no claim ahead blocks it. The pause grows with the time since the first try.
 const MIN_SLOT_PAUSE: Duration = Duration::from_millis(50);
 const MAX_SLOT_PAUSE: Duration = Duration::from_secs(1);
 /// After a wait longer than this, a new holder writes to its node, whose modification time then
@@ -64,7 +64,7 @@ pub(super) enum Node {
         slot: Option<u16>,
         /// The last slot that the claim has tried to take, and may hold if that reply was lost.
         tried: Option<u16>,
-        /// When the claim first found no free slot, although its turn had come.
+        /// When the claim first found no free slot, although no claim ahead blocked it.
         blocked_since: Option<Moment>,
         /// Whether a request to delete the node was sent, and has no reply.
         deleting: bool,

@@ -2,7 +2,7 @@
 //!
 //! A fence dates from when its claim joined the queue. So a slot's fences grow only if its holders
 //! follow each other in the queue's order, and a quick claim must not use the slot that a slow one
-//! ahead of it will take. Therefore a claim reserves slots for all claims whose turn has come, in
+//! ahead of it will take. Therefore a claim reserves slots for all claims that may hold the lock, in
 //! that order, before it takes its own. No claim waits for a slow one.
 //!
 //! Claims are named by their nodes' sequence numbers. The table only orders a slot's holders: the
@@ -55,8 +55,8 @@ impl Reservations {
         u16::try_from(slot).ok()
     }
 
-    /// Reserves the lowest free slot for each holder that has none. `holders` are the claims whose
-    /// turn has come, in order, from a queue that was read after this table.
+    /// Reserves the lowest free slot for each holder that has none. `holders` are the claims that
+    /// may hold the lock, in order, from a queue that was read after this table.
     ///
     /// A holder has fewer claims ahead of it than its number of slots, and only those have
     /// reservations before it. So its slot is below that number.

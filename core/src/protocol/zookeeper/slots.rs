@@ -8,7 +8,7 @@ use super::reservations::Reservations;
 use super::session::{Failure, Session};
 use crate::base::error::Result;
 
-/// A claim whose turn has come, and that has no slot yet.
+/// A claim that may hold the lock, and has no slot yet.
 pub(super) struct SlotTaker<'a> {
     pub(super) session: &'a Session,
     /// The path of the lock's node.

@@ -280,7 +280,7 @@ fn a_call_in_a_full_pool_ends_by_its_deadline_and_the_next_one_works() {
 }
 
 #[test]
-fn the_callers_of_a_client_share_their_turns_in_a_crowded_pool() {
+fn the_callers_of_a_client_share_their_waits_in_a_crowded_pool() {
     let stage = Stage::new();
     let bouncer = TestBouncer::start_with(&stage.server, "transaction", &["default_pool_size=1"]);
     let client = Client::connect(&bouncer.url()).unwrap();

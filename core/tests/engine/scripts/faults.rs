@@ -238,8 +238,8 @@ fn the_permissions_that_are_documented_suffice() {
     assert_eq!(number(run(stage.extend_command(&request("a"), 20_000))), 1);
     let _: () = stage.send("PEXPIRE F 1000");
     assert_eq!(number(run(stage.extend_command(&request("a"), TTL))), 1);
-    let mut turn = stage.command(super::lua::turn(), 3);
-    run(turn.arg(&request("a").token).arg(TTL).to_owned());
+    let mut refresh = stage.command(super::lua::refresh_fence(), 3);
+    run(refresh.arg(&request("a").token).arg(TTL).to_owned());
     let _: () = stage.send("PERSIST L");
     assert_eq!(number(run(stage.cancel_command(&request("c")))), 1);
     assert_eq!(number(run(stage.release_command(&request("a")))), 2);

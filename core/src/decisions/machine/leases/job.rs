@@ -3,7 +3,7 @@
 use super::{Arc, Claim, Lease, LeasePhase, LeaseState, Leases, Lock, Moment, Result};
 use crate::base::ids::LeaseId;
 use crate::decisions::done_markers::{marker_ttl, no_job_error};
-use crate::decisions::periodic::Turn;
+use crate::decisions::periodic::Run;
 
 /// The status of the job that runs under a lease.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -13,7 +13,7 @@ pub(in crate::decisions::machine) enum Job {
     /// A `once` job runs. Its `keep` time counts from `begun`.
     Once { begun: Moment },
     /// A periodic job runs.
-    Periodic(Box<Turn>),
+    Periodic(Box<Run>),
     /// The job has run under this lease, and the server has stored its done marker.
     Marked,
     /// The job was already done when the lease was acquired.
@@ -63,7 +63,7 @@ impl Leases {
                 let keep = lock.options.once.unwrap_or_default();
                 (marker_ttl(keep, now.since(*begun)), claim.label.clone())
             }
-            Job::Periodic(turn) => (turn.marker_ttl(), turn.marker_label(&claim.label).into()),
+            Job::Periodic(run) => (run.marker_ttl(), run.marker_label(&claim.label).into()),
             Job::Marked => return Ok(None),
             Job::None | Job::Done | Job::DoneWithoutLock => return Err(no_job_error()),
         };
@@ -77,10 +77,10 @@ impl Leases {
         }
     }
 
-    /// The turn of the periodic job that runs under this lease.
-    pub(in crate::decisions::machine) fn turn(&self, lease: LeaseId) -> Option<&Turn> {
+    /// The run of a periodic job that this lease protects.
+    pub(in crate::decisions::machine) fn periodic_run(&self, lease: LeaseId) -> Option<&Run> {
         match &self.all.get(&lease)?.job {
-            Job::Periodic(turn) => Some(turn),
+            Job::Periodic(run) => Some(run),
             _ => None,
         }
     }

@@ -1,4 +1,4 @@
--- turn | KEYS L f q [m] | ARGV token ttl [retention] | 0 not held · {fence waiting(0,1)}
+-- refresh_fence | KEYS L f q [m] | ARGV token ttl [retention] | 0 not held · {fence waiting(0,1)}
 -- For a client that hands the lock on among its own callers: returns a new fence, and whether another client waits.
 local call = redis.call
 local token, ttl = ARGV[1], tonumber(ARGV[2])
