@@ -34,7 +34,6 @@ pub use self::lanes::CallerKind;
 pub use self::leases::released;
 pub use self::locks::Lock;
 pub use crate::base::clock::Moment;
-pub use crate::base::json;
 pub use crate::base::measurement::{Batch, instruments_as_json, series_as_json};
 pub use crate::base::options::LockSettings;
 pub use crate::base::platform::{FileInfo, Platform};
@@ -272,7 +271,7 @@ impl Client {
         self.inner.set_measuring(is_on);
     }
 
-    /// Moves the measurements into a batch. Call this after each turn, as only the batch is
+    /// Moves the measurements into a batch. Call this after each pass of the host, as only the batch is
     /// bounded.
     pub fn report(&mut self, batch: &mut Batch) {
         if let Some(mut measurements) = self.inner.take_measurements() {

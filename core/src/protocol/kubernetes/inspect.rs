@@ -1,7 +1,6 @@
 //! Reads a lock's holder and waiters, lists the Leases, and reports about the server.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,10 +12,11 @@ use super::errors::refusal;
 use super::locks::View;
 use super::names::{HOLDER, holder_id, short_id};
 use super::record::{Place, Record, micros};
-use super::turn::Times;
-use super::{Leases, turn};
+use super::takeover::Times;
+use super::{Leases, takeover};
 use crate::base::clock::Moment;
 use crate::base::error::{ErrorKind, Result};
+use crate::base::percent;
 use crate::protocol::tasks::{now, timeout_at};
 use crate::protocol::times::elapsed;
 use crate::protocol::{Holder, Inspection, WAITERS_SHOWN, Waiter};
@@ -70,7 +70,7 @@ impl Leases {
         let lock = self.locks.get(name);
         let is_enough = |view: &View| {
             let (record, times) = (view.record.clone().unwrap_or_default(), self.times(view));
-            if turn::is_held(&record, times) {
+            if takeover::is_held(&record, times) {
                 return lock.state().is_current(record.duration());
             }
             // Only a read shows that a lease has run out, as the watch may have missed a renewal.
@@ -79,7 +79,7 @@ impl Leases {
                 unchanged: times.unchanged.saturating_sub(age),
                 server: times.server.saturating_sub(age),
             };
-            !turn::is_held(&record, then) && lock.state().is_current(Duration::MAX)
+            !takeover::is_held(&record, then) && lock.state().is_current(Duration::MAX)
         };
         // The engine takes any response for the end of an outage, so it must come from the server.
         let is_failing = self.is_failing.load(Ordering::Relaxed);
@@ -93,7 +93,7 @@ impl Leases {
 
     fn inspection(&self, name: &str, view: View) -> Inspection {
         let (times, record) = (self.times(&view), view.record.unwrap_or_default());
-        let holder = holder(&record, times.server).filter(|_| turn::is_held(&record, times));
+        let holder = holder(&record, times.server).filter(|_| takeover::is_held(&record, times));
         let waiters = record.queue.len() as u64;
         Inspection::new(name.to_owned(), holder.into_iter().collect(), waiters)
     }
@@ -127,7 +127,9 @@ impl Leases {
         from: &str,
         deadline: Moment,
     ) -> Result<(Vec<Record>, Option<String>)> {
-        let (leases, selector, from) = (&self.api.leases, escape(selector), escape(from));
+        let leases = &self.api.leases;
+        let selector = percent::encode(selector);
+        let from = percent::encode(from);
         let path = format!("{leases}?limit={PAGE_SIZE}&labelSelector={selector}&continue={from}");
         let page = self.fetch(&Call::new(Verb::List, &path, None), deadline).await?;
         let records = page["items"].as_array().into_iter().flatten().map(Record::parse);
@@ -210,17 +212,4 @@ impl Leases {
         );
         Ok((self.api.cluster.to_string(), report))
     }
-}
-
-/// Escapes the value of a query parameter.
-pub(super) fn escape(text: &str) -> String {
-    text.bytes().fold(String::new(), |mut escaped, byte| {
-        if byte.is_ascii_alphanumeric() {
-            escaped.push(byte.into());
-        } else {
-            // Writing to a String cannot fail.
-            let _ = write!(escaped, "%{byte:02X}");
-        }
-        escaped
-    })
 }
