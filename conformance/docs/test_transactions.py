@@ -189,7 +189,7 @@ def test_a_job_is_not_done_if_postgres_turns_the_commit_into_a_rollback(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     if not has_status:
-        monkeypatch.setattr("fencelock._transactions._sqlalchemy.has_failed", lambda _: None)
+        monkeypatch.setattr("fencelock._frameworks._sqlalchemy.has_failed", lambda _: None)
     framework, tick = FRAMEWORKS[name](database_url), uuid.uuid4().hex
 
     async def fail_after_job() -> None:

@@ -23,8 +23,8 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sess
 import fencelock
 import fencelock.aio
 from conftest import HANG_LIMIT, Program, eventually
+from fencelock._frameworks._statements import is_write
 from fencelock._transactions import _holds
-from fencelock._transactions._statements import is_write
 from fencelock.fastapi import locked
 
 pytestmark = pytest.mark.file

@@ -40,14 +40,14 @@ except ImportError as error:
         "mod_wsgi write `WSGIApplicationGroup %{GLOBAL}`, otherwise use a process or a thread"
     ) from error
 
-from fencelock._api import _exit as _exit
+from fencelock import _exit as _exit
+from fencelock import _frameworks
 from fencelock._arguments._options import Duration
 from fencelock._distributed import DistributedLock
 from fencelock._fenced import Fenced, fenced
 from fencelock._fenced_file import FencedFile
 from fencelock._locked import current_lease
 from fencelock._native import __version__
-from fencelock._transactions import _frameworks
 from fencelock.client import Client, Holder, Inspection, connect
 from fencelock.errors import (
     AcquireCancelledError,

@@ -8,12 +8,12 @@ from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
+from fencelock._api._streams import hold_for_response
 from fencelock._arguments._deferred import refuse_class, refuse_deferred_work
 from fencelock._arguments._hints import as_decorator
 from fencelock._arguments._options import Duration, deferred_kind, timeout_seconds
 from fencelock._arguments._templates import LockName, name_function
 from fencelock._scopes._commits import CommitGuard
-from fencelock._scopes._streams import hold_for_response
 from fencelock.errors import NotHeldError
 from fencelock.lease import Lease
 

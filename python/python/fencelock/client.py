@@ -5,7 +5,6 @@ from __future__ import annotations
 import builtins
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from dataclasses import dataclass, field
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Never, overload
 
@@ -28,84 +27,23 @@ from fencelock._arguments._options import (
 )
 from fencelock._arguments._templates import LockName
 from fencelock._every import NO_JOB, Decorator, decorator, periodic_lock, run_if_due
+from fencelock._inspection import Holder as Holder
+from fencelock._inspection import Inspection as Inspection
+from fencelock._inspection import to_inspection
 from fencelock._locked import P, R, locked
 from fencelock._process import _greenlets
 from fencelock._process._clients import live_clients
 from fencelock._process._credentials import CredentialsFunction
+from fencelock._process._frames import is_in_signal_handler
 from fencelock._redis._clients import RedisClient
 from fencelock._redis._connecting import check_keys, check_lazily
 from fencelock._redis._probes import run_check
-from fencelock._scopes._tracking import enclosing_leases, is_in_event_loop, is_in_signal_handler
-from fencelock._secrets import hiding_in_repr
+from fencelock._scopes._tracking import enclosing_leases, is_in_event_loop
 from fencelock._transactions import _kept
 from fencelock.errors import FencelockError
 from fencelock.lease import Lease
 from fencelock.lock import Lock
 from fencelock.recipes import Election, Job, Leases, Locks, once_lock, run_once, to_locks
-
-
-@hiding_in_repr
-@dataclass(frozen=True, slots=True)
-class Holder:
-    """A client that holds a lock.
-
-    Attributes:
-        id: A short hash of the owner token. It stays the same for one lease.
-        foreign: Whether the holder is a client of another library.
-        fence: The fencing token; None for a foreign holder.
-        ttl: The lease's TTL in seconds; None for a foreign holder.
-        remaining: How many seconds the lease lasts without renewal; None if it has no end.
-        label: The holder's label; by default its host and process.
-        slot: The holder's slot; 0 for a lock without slots.
-    """
-
-    id: str
-    foreign: bool
-    fence: int | None
-    ttl: float | None
-    remaining: float | None
-    label: str
-    slot: int = 0
-
-
-@hiding_in_repr
-@dataclass(frozen=True, slots=True, init=False)
-class Inspection:
-    """The holders and waiters of a lock.
-
-    Attributes:
-        name: The lock's name.
-        holders: The holders; empty if the lock is free. An exclusive lock has at most one.
-        waiters: The number of waiters in the queue. It includes dead ones not yet noticed.
-        holder: The first holder; None if the lock is free.
-    """
-
-    name: str
-    holders: tuple[Holder, ...]
-    waiters: int
-    holder: Holder | None = field(init=False, repr=False, compare=False)
-
-    def __init__(
-        self,
-        name: str,
-        holders: Iterable[Holder] | Holder | None = (),
-        waiters: int = 0,
-        *,
-        holder: Holder | None = None,
-    ) -> None:
-        """Creates an inspection from all holders or from a single one, such as for a test."""
-        if isinstance(holders, Holder):
-            holders = (holders,)
-        known = tuple(holders or ()) or (() if holder is None else (holder,))
-        parts = {"name": name, "holders": known, "waiters": waiters}
-        for part, value in (parts | {"holder": known[0] if known else None}).items():
-            object.__setattr__(self, part, value)
-
-
-def to_inspection(name: str, parts: _native._InspectionParts) -> Inspection:
-    """Converts the engine's response to an `Inspection`."""
-    holders, waiters = parts
-    return Inspection(name, tuple(Holder(*holder) for holder in holders), waiters)
 
 
 def connect(

@@ -8,13 +8,11 @@ from __future__ import annotations
 
 import enum
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
 from fencelock import _native
+from fencelock._inspection import Holder
 from fencelock._secrets import hide_passwords
-
-if TYPE_CHECKING:
-    from fencelock.client import Holder
 
 __all__ = [
     "AcquireCancelledError",
@@ -110,8 +108,6 @@ class AcquireTimeoutError(FencelockError, TimeoutError):
         None if the lock had just become free, or the server did not name the holder within 200 ms.
         Also None for a `WouldDeadlockError`, where the caller is the holder.
         """
-        from fencelock.client import Holder  # That module imports this one.
-
         # The extension stores a tuple, as it must not run Python code while it makes an error.
         parts = vars(self).get("_holder_parts")
         return None if parts is None else Holder(*parts)

@@ -8,28 +8,23 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, Never, ParamSpec, TypeVar
 
-from fencelock import _native
+from fencelock import _native, _slow_path
+from fencelock._api import _streams
 from fencelock._api._base import LockBase
 from fencelock._arguments import _hints
 from fencelock._arguments._deferred import refuse_class, refuse_deferred_work
 from fencelock._arguments._options import Duration, deferred_kind, optional_seconds, timeout_seconds
 from fencelock._arguments._templates import refuse_template
-from fencelock._process import _events, _greenlets
 from fencelock._process._no_gil import NO_GIL
-from fencelock._scopes import _own_waits, _streams
 from fencelock._scopes._commits import CommitGuard
 from fencelock._scopes._entries import FrameInfo
-from fencelock._scopes._own_waits import explain_own_wait, has_acquired
 from fencelock._scopes._tracking import (
     CallerId,
     begin_scope,
-    check_holder_not_blocked,
-    check_not_nested,
     current_caller,
     this_thread,
 )
-from fencelock._transactions import _kept
-from fencelock.errors import LockLostError, WouldDeadlockError
+from fencelock.errors import LockLostError
 from fencelock.lease import Lease, exit_scope
 
 P = ParamSpec("P")
@@ -118,58 +113,23 @@ class Lock(LockBase[Lease]):
         return lease
 
     def _take(self, limit: float | None, caller_id: CallerId | None) -> Lease:
-        """Like `_acquire`, but dropping the lease releases it unless `has_reached_caller`."""
-        if self._client._unchecked is not None:
-            self._client._unchecked.run(self._client)
-        if _streams.returned.get():
-            _streams.make_way(self)
-        if not _kept.finders:
-            return self._take_new(limit, caller_id)
-        transactions = _kept.find_open()
-        if (lease := self._take_kept(transactions, caller_id)) is not None:
-            return lease
-        with _kept.waiting(transactions, self, limit) as limit_inside:
-            return self._take_new(limit_inside, caller_id)
+        """Acquires a lease. Until the caller sets `has_reached_caller`, dropping it releases it."""
+        if _slow_path.is_needed(self, limit):
+            return _slow_path.take(self, limit, caller_id)
+        return self._wait(limit, caller_id)
 
-    def _take_new(self, limit: float | None, caller_id: CallerId | None) -> Lease:
-        """Like `_take`, but never returns the lease of a transaction."""
-        # The checks below are guarded by inline conditions: most acquires need none of them, and a
-        # condition is cheaper than a call.
-        if (
-            self._options.linger is not None
-            and (lease := self._take_lingering(caller_id)) is not None
-        ):
-            return lease
-        if _events.started_generation != _native.fork_generation():
-            _events.start()
-        key, thread = self._key, this_thread.leases
-        may_wait_for_itself = limit != 0 and thread.by_lock.get(key) and thread.has_held(key)
-        hub = _greenlets.current_hub() if "greenlet" in sys.modules else None
-        may_block_holder = may_wait_for_itself and hub is None and "asyncio" in sys.modules
-        if may_wait_for_itself:
-            try:
-                check_not_nested(key, has_timeout=limit is not None)
-                if may_block_holder:
-                    check_holder_not_blocked(key, has_timeout=limit is not None)
-            except WouldDeadlockError:
-                # A shared lock or a semaphore may admit this caller again, so try without waiting.
-                lease = (
-                    self._try_take_untraced(None, caller_id)
-                    if self._allows_many_holders()
-                    else None
-                )
-                if lease is None:
-                    raise
-                return lease
-        if hub is not None:
-            granted = hub.run(self._native.begin_acquire, limit)
-            return self._wrap_lease(granted, caller_id)
+    def _wait(self, limit: float | None, caller_id: CallerId | None) -> Lease:
+        """Blocks this thread until the engine grants the lock."""
+        thread = this_thread.leases
         # A wait without a timeout, outside the main thread, could keep the program from exiting.
         checked = self if limit is None and thread.is_secondary else None
-        if may_block_holder and has_acquired(key):
-            with explain_own_wait(key):
-                return self._wrap_lease(self._native.acquire(limit, checked), caller_id)
-        return self._wrap_lease(self._native.acquire(limit, checked), caller_id)
+        interrupted = thread.wait
+        try:
+            thread.wait = self, limit, interrupted
+            return self._wrap_lease(self._native.acquire(limit, checked), caller_id)
+        finally:
+            # Call no function here: a signal handler could then raise, and leave the wait listed.
+            thread.wait = interrupted
 
     def try_acquire(self, within: Duration | None = None) -> Lease | None:
         """Acquires the lock if it is free at this moment.
@@ -199,32 +159,10 @@ class Lock(LockBase[Lease]):
 
     def _try_take(self, within: float | None, caller_id: CallerId | None) -> Lease | None:
         """Like `_take`, but makes a single attempt."""
-        if _events.started_generation != _native.fork_generation():
-            _events.start()
-        if self._client._unchecked is not None:
-            self._client._unchecked.run(self._client)
-        if _streams.returned.get():
-            _streams.make_way(self)
-        if _kept.finders and (lease := self._take_kept(_kept.find_open(), caller_id)):
-            return lease
-        hub = _greenlets.current_hub()
-        if hub is None:
-            native = self._native.try_acquire(within)
-        else:
-            native = hub.run(self._native.begin_try_acquire, within)
+        if _slow_path.is_needed(self, 0):
+            return _slow_path.try_take(self, within, caller_id)
+        native = self._native.try_acquire(within)
         return None if native is None else self._wrap_lease(native, caller_id)
-
-    # An alias that `_spans` does not wrap, since a call inside `_take` already has a span.
-    _try_take_untraced = _try_take
-
-    def _take_kept(
-        self, transactions: list[_kept.Transaction], caller_id: CallerId | None
-    ) -> Lease | None:
-        """Returns the lease that one of the transactions keeps for this lock, if there is one."""
-        lease = _kept.lend(transactions, self)
-        if lease is not None and caller_id is not None:
-            begin_scope(lease, caller_id)
-        return lease
 
     def _wrap_lease(self, native: _native.Lease, caller_id: CallerId | None) -> Lease:
         lease = Lease(native, self)
@@ -306,9 +244,6 @@ class Lock(LockBase[Lease]):
             return result
 
         return locked
-
-
-_own_waits.acquire_code = Lock._take_new.__code__
 
 
 def _reject_async_or_generator(function: Callable[P, R]) -> None:

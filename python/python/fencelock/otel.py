@@ -21,8 +21,8 @@ except ImportError as error:
         name="opentelemetry",
     ) from error
 
-from fencelock import __version__, measurements
-from fencelock._api import _spans
+from fencelock import _spans, measurements
+from fencelock._native import __version__
 from fencelock.errors import InvalidArgumentError
 from fencelock.measurements import INSTRUMENTS, Series
 

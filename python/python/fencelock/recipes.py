@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, NoReturn, Self, TypeVar
 
 from fencelock import _native
 from fencelock._api._base import LeaseBase, LockBase, callback_ids
-from fencelock._api._sets import HeldSet, LeasesBase, LossNotice
+from fencelock._api._sets import LeasesBase
 from fencelock._api._watch import Watch
 from fencelock._arguments import _hints
 from fencelock._arguments._deferred import refuse_deferred_work, refuse_unstarted_generator
@@ -32,6 +32,7 @@ from fencelock._process._events import log_extra, logger
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes._commits import CommitGuard
 from fencelock._scopes._entries import Entries, FrameInfo
+from fencelock._scopes._held_sets import HeldSet, LossNotice
 from fencelock._scopes._tracking import begin_set_scope, check_not_nested, current_caller
 from fencelock._secrets import hiding_passwords
 from fencelock._transactions import _kept

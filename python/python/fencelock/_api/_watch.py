@@ -6,13 +6,13 @@ import threading
 from typing import TYPE_CHECKING, Self
 
 from fencelock import _native
+from fencelock._inspection import Holder, to_inspection
 from fencelock._process import _greenlets
 from fencelock._process._clients import has_cut_off
 from fencelock.errors import ClosedError
 
 if TYPE_CHECKING:
     from fencelock._api._base import ClientBase
-    from fencelock.client import Holder
 
 
 class WatchBase:
@@ -26,9 +26,6 @@ class WatchBase:
         self._known: str | None = None
 
     def _record(self, seen: _native._InspectionParts) -> Holder | None:
-        # `client` imports this module.
-        from fencelock.client import to_inspection
-
         leader = to_inspection(self._name, seen).holder
         self._known = "" if leader is None else leader.id
         return leader

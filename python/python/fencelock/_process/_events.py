@@ -23,7 +23,7 @@ from fencelock._secrets import hide_in_record
 
 if TYPE_CHECKING:
     from fencelock._api._base import LeaseBase
-    from fencelock._api._sets import LossNotice
+    from fencelock._scopes._held_sets import LossNotice
 
 LeaseT = TypeVar("LeaseT", bound="LeaseBase")
 

@@ -8,14 +8,20 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from weakref import ref
 
 if TYPE_CHECKING:
-    from fencelock._api._base import LeaseBase
+    from fencelock._api._base import LeaseBase, LockBase
 
 LockKey: TypeAlias = tuple[str, str, str]
 """A lock's server, prefix and name: the same for all objects of one lock."""
+
+BlockingWait: TypeAlias = "tuple[LockBase[Any], float | None, BlockingWait | None]"
+"""A blocking acquire: its lock, its timeout, and the acquire that it has interrupted, if any.
+
+Only a signal handler can begin an acquire while its thread is blocked in another one.
+"""
 
 PRUNE_AT: Final = 64
 """How many locks a thread lists before those without leases are first removed."""
@@ -35,14 +41,16 @@ class ThreadLeases:
             lease that the program discards is collected, and reported.
         has_task_scopes: Whether a task of this thread has ever entered a scope.
         is_secondary: Whether the thread is not the main thread, and so may outlive it.
+        wait: The acquire in which the thread is blocked; None if there is none.
     """
 
-    __slots__ = ("__weakref__", "_prune_at", "by_lock", "has_task_scopes", "is_secondary")
+    __slots__ = ("__weakref__", "_prune_at", "by_lock", "has_task_scopes", "is_secondary", "wait")
 
     def __init__(self) -> None:
         self.by_lock: dict[LockKey, set[ref[LeaseBase]]] = {}
         self.has_task_scopes = False
         self.is_secondary = threading.get_ident() != threading.main_thread().ident
+        self.wait: BlockingWait | None = None
         self._prune_at = PRUNE_AT
         _threads.add(ref(self, _threads.discard))
 

@@ -15,6 +15,7 @@ from collections.abc import Callable, Hashable
 from types import FrameType
 from typing import TYPE_CHECKING, Protocol, TypeAlias, TypeVar
 
+from fencelock._process._frames import frame_self
 from fencelock._process._no_gil import NO_GIL
 from fencelock.errors import NotHeldError
 
@@ -43,7 +44,7 @@ class FrameInfo:
         self.flags = 0 if frame is None else frame.f_code.co_flags
         module = "" if frame is None else str(frame.f_globals.get("__name__"))
         self.package = module.partition(".")[0]
-        self.owner = _frame_self(frame) if with_owner else None
+        self.owner = frame_self(frame) if with_owner else None
         self._is_in_coroutine = NO_GIL and _is_in_coroutine(frame)
 
     def site(self, caller: CallerId | None) -> Hashable:
@@ -154,7 +155,7 @@ def _search(
             return entry
     # A wrapper class of the program may enter and exit the lock in two different methods, and
     # so in two frames. Match those frames by their `self`.
-    owner = _frame_self(exiting.frame)
+    owner = frame_self(exiting.frame)
     of_owner = [entry for entry in newest_first if (entry[2] or FrameInfo(entry[0])).owner is owner]
     if owner is not None and len(of_owner) == 1:
         return of_owner[0]
@@ -211,11 +212,6 @@ def _is_in_coroutine(frame: FrameType | None) -> bool:
     while frame is not None and not frame.f_code.co_flags & inspect.CO_COROUTINE:
         frame = frame.f_back
     return frame is not None
-
-
-def _frame_self(frame: FrameType | None) -> object:
-    """Returns the object whose method runs in a frame; None for other functions."""
-    return None if frame is None else frame.f_locals.get("self")
 
 
 _CONTEXTLIB_GLOBALS = vars(contextlib)

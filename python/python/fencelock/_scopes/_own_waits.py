@@ -22,9 +22,6 @@ if TYPE_CHECKING:
 WARN_AFTER: Final = 2.0
 """How many seconds a thread waits for its own lock before a warning is logged."""
 
-acquire_code: object = None
-"""The code object of `Lock._take_new`, which identifies the stack frames of blocking acquires."""
-
 
 def has_acquired(key: LockKey) -> bool:
     """Whether the calling thread has acquired a lease of this lock that is still held."""
@@ -39,19 +36,12 @@ def refuse_behind_interrupted() -> None:
         WouldDeadlockError: The handler interrupted a wait for the same lock. That wait is ahead in
             the queue, and can't continue until the handler returns.
     """
-    waits = []
-    frame = sys._getframe().f_back
-    while frame is not None:
-        if frame.f_code is acquire_code:
-            waits.append(frame.f_locals)
-        frame = frame.f_back
-    if not waits:
+    if (wait := this_thread.leases.wait) is None:
         return
-    lock, limit = waits[0]["self"], waits[0]["limit"]
-    if (
-        any(wait["self"]._key == lock._key for wait in waits[1:])
-        and not lock._allows_many_holders()
-    ):
+    lock, limit, interrupted = wait
+    while interrupted is not None and interrupted[0]._key != lock._key:
+        interrupted = interrupted[2]
+    if interrupted is not None and not lock._allows_many_holders():
         raise deadlock_error(
             "a signal handler waits for it, and interrupted an earlier wait for it, which can't "
             "go on; set a flag in the handler, and acquire after it",

@@ -11,7 +11,6 @@ import sys
 import threading
 from collections.abc import Iterator
 from contextvars import ContextVar
-from types import FrameType
 from typing import TYPE_CHECKING, Any, TypeAlias
 from weakref import ref
 
@@ -22,7 +21,7 @@ from fencelock.errors import WouldDeadlockError, WouldDeadlockTimeoutError
 
 if TYPE_CHECKING:
     from fencelock._api._base import LeaseBase
-    from fencelock._api._sets import HeldSet
+    from fencelock._scopes._held_sets import HeldSet
 
 
 CallerId: TypeAlias = "tuple[ThreadLeases, ref[object] | None, ref[object] | None]"
@@ -200,16 +199,3 @@ def _is_in_asyncio() -> bool:
     # This does not import asyncio into programs that don't use it.
     running_loop = getattr(sys.modules.get("asyncio"), "_get_running_loop", None)
     return running_loop is not None and running_loop() is not None
-
-
-def is_in_signal_handler() -> bool:
-    """Whether a signal handler is on the stack: a frame whose argument is its parent frame."""
-    frame: FrameType | None = sys._getframe()
-    while frame is not None and frame.f_back is not None:
-        for value in list(frame.f_locals.values()):
-            # Handles both `def stop(signum, frame)` and `lambda *args: ...`.
-            given = value[1] if type(value) is tuple and len(value) == 2 else value
-            if given is frame.f_back:
-                return True
-        frame = frame.f_back
-    return False

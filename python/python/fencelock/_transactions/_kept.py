@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 from weakref import ref
 
 from fencelock import _native
-from fencelock._api._sets import HeldSet
 from fencelock._process import _events, _greenlets
+from fencelock._scopes._held_sets import HeldSet
 from fencelock._scopes._tracking import end_scope, trio_task
 from fencelock._transactions import _abandoned, _callers, _holds, _lenders, _waiters
 from fencelock.errors import (

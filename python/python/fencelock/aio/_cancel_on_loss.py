@@ -7,10 +7,12 @@ from typing import TYPE_CHECKING, Any, TypeAlias, cast
 from weakref import ref
 
 from fencelock import _native
-from fencelock._api._sets import HeldSet
-from fencelock.aio._port import get_port
+from fencelock._scopes._held_sets import HeldSet
+from fencelock.aio._port import get_port, running_loop
 
 if TYPE_CHECKING:
+    from trio import CancelScope
+
     from fencelock._api._base import LeaseBase
     from fencelock.aio._port import Receivers
     from fencelock.aio.lease import Lease
@@ -22,8 +24,6 @@ def cancel_on_loss(task: Any, watched: Watched | None) -> CancelOnLoss:  # noqa:
     """Makes a loss cancel the `async with` block of a task of asyncio or trio."""
     if task is None or hasattr(task, "get_loop"):
         return CancelOnLoss(task, watched)
-    from fencelock.aio._trio import TrioCancelOnLoss
-
     return TrioCancelOnLoss(watched)
 
 
@@ -106,3 +106,41 @@ class CancelOnLoss:
             task.uncancel()
         also_cancelled = task.cancelling() > self._cancel_count_at_entry
         return not also_cancelled and isinstance(exc, asyncio.CancelledError)
+
+
+class TrioCancelOnLoss(CancelOnLoss):
+    """The variant of `CancelOnLoss` for trio, which cancels scopes instead of tasks."""
+
+    __slots__ = ("_scope",)
+
+    def __init__(self, watched: Watched | None) -> None:
+        """If a lease or set is given, opens a cancel scope that its loss cancels."""
+        super().__init__(None, None)
+        self._scope: CancelScope | None = None
+        if watched is not None:
+            # Only a task of trio gets here, so other programs never import it.
+            import trio
+
+            self._watch(running_loop(), watched)
+            self._scope = trio.CancelScope()
+            self._scope.__enter__()
+
+    def cancel_block(self, _reason: str) -> None:
+        """Cancels the block, unless it has already ended."""
+        if self._scope is not None:
+            self._scope.cancel()
+
+    def end(self, exc: BaseException | None) -> bool:
+        """Closes the cancel scope. Returns whether the loss, and nothing else, cancelled the block.
+
+        Raises:
+            BaseExceptionGroup: The other exceptions of a nursery that the loss cancelled.
+            RuntimeError: Another task entered the block, or an inner scope is still open.
+        """
+        super().end(exc)
+        scope, self._scope = self._scope, None
+        if scope is None:
+            return False
+        if exc is None:
+            return bool(scope.__exit__(None, None, None))
+        return bool(scope.__exit__(type(exc), exc, exc.__traceback__))

@@ -16,9 +16,9 @@ from typing import Any, TypeAlias, cast
 from weakref import ref
 
 from fencelock import _native
-from fencelock._api._sets import LossNotice
 from fencelock._process import _events, _forks
 from fencelock._process._completions import BeginOperation, CompletionQueue, Receiver, Ts
+from fencelock._scopes._held_sets import LossNotice
 from fencelock._scopes._tracking import trio_task
 from fencelock.aio import _proactor
 from fencelock.errors import UnsupportedError

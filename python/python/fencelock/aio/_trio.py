@@ -1,4 +1,4 @@
-"""Adapts trio to the few parts of asyncio's API that `_port` and `_cancel_on_loss` use.
+"""Adapts trio to the few parts of asyncio's API that `_port` uses.
 
 Only a program that runs in trio imports this module.
 """
@@ -11,9 +11,6 @@ from contextvars import Context
 from typing import Any
 
 import trio
-
-from fencelock.aio._cancel_on_loss import CancelOnLoss, Watched
-from fencelock.aio._port import running_loop
 
 
 class Future:
@@ -143,38 +140,3 @@ def loop() -> Loop:
         current = Loop()
         _loop.set(current)
     return current
-
-
-class TrioCancelOnLoss(CancelOnLoss):
-    """The variant of `CancelOnLoss` for trio, which cancels scopes instead of tasks."""
-
-    __slots__ = ("_scope",)
-
-    def __init__(self, watched: Watched | None) -> None:
-        """If a lease or set is given, opens a cancel scope that its loss cancels."""
-        super().__init__(None, None)
-        self._scope: trio.CancelScope | None = None
-        if watched is not None:
-            self._watch(running_loop(), watched)
-            self._scope = trio.CancelScope()
-            self._scope.__enter__()
-
-    def cancel_block(self, _reason: str) -> None:
-        """Cancels the block, unless it has already ended."""
-        if self._scope is not None:
-            self._scope.cancel()
-
-    def end(self, exc: BaseException | None) -> bool:
-        """Closes the cancel scope. Returns whether the loss, and nothing else, cancelled the block.
-
-        Raises:
-            BaseExceptionGroup: The other exceptions of a nursery that the loss cancelled.
-            RuntimeError: Another task entered the block, or an inner scope is still open.
-        """
-        super().end(exc)
-        scope, self._scope = self._scope, None
-        if scope is None:
-            return False
-        if exc is None:
-            return bool(scope.__exit__(None, None, None))
-        return bool(scope.__exit__(type(exc), exc, exc.__traceback__))

@@ -26,6 +26,7 @@ from fencelock._arguments._options import (
 )
 from fencelock._arguments._templates import LockName
 from fencelock._every import NO_JOB, AsyncDecorator, async_decorator, passes_as_async, periodic_lock
+from fencelock._inspection import Inspection, to_inspection
 from fencelock._locked import P, R, locked_async
 from fencelock._process._credentials import CredentialsFunction, RunCoroutine
 from fencelock._redis._clients import RedisClient
@@ -38,7 +39,6 @@ from fencelock.aio._port import run_operation, run_uncancellable
 from fencelock.aio.lease import Lease
 from fencelock.aio.lock import Lock, OnLoss, check_on_loss
 from fencelock.aio.recipes import Election, Job, Locks, run_if_due, run_once
-from fencelock.client import Inspection, to_inspection
 from fencelock.errors import FencelockError
 from fencelock.recipes import once_lock, to_locks
 

@@ -19,28 +19,27 @@ from typing import (
     get_args,
 )
 
+from fencelock._api import _streams
 from fencelock._api._base import ClientBase, LeaseBase, LockBase, OnLost
 from fencelock._arguments import _hints
 from fencelock._arguments._deferred import refuse_class, refuse_deferred_work
 from fencelock._arguments._options import Duration, optional_seconds, timeout_seconds
 from fencelock._arguments._templates import refuse_template
 from fencelock._process._no_gil import NO_GIL
-from fencelock._scopes import _streams
 from fencelock._scopes._commits import CommitGuard
 from fencelock._scopes._entries import FrameInfo, find_with_frame
 from fencelock._scopes._tracking import (
     CallerId,
     begin_scope,
-    check_not_nested,
     current_caller,
     this_thread,
 )
-from fencelock._transactions import _holds, _kept
-from fencelock.aio import _unbounded
+from fencelock._transactions import _holds
+from fencelock.aio import _slow_path, _unbounded
 from fencelock.aio._entering import Entering
 from fencelock.aio._port import current_task, run_operation
 from fencelock.aio.lease import Lease
-from fencelock.errors import InvalidArgumentError, WouldDeadlockError
+from fencelock.errors import InvalidArgumentError
 
 if TYPE_CHECKING:
     from fencelock import _native
@@ -171,42 +170,14 @@ class Lock(LockBase[Lease]):
 
     async def _acquire(self, limit: float | None, caller_id: CallerId | None) -> Lease:
         """Implements `acquire`. With a `caller_id`, it also begins a scope for that caller."""
-        if self._client._unchecked is not None:
-            await self._client._unchecked.run_async(self._client, run_operation)
-        if _streams.returned.get():
-            _streams.make_way(self)
-        if not _kept.finders:
-            return await self._acquire_new(limit, caller_id)
-        transactions, is_lent = _kept.find_open(), True
-        if (lease := _kept.lend(transactions, self)) is None:
-            with _kept.waiting(transactions, self, limit) as limit_inside:
-                wait = functools.partial(self._acquire_new, limit_inside, caller_id)
-                lease, is_lent = await _kept.wait_or_borrow(transactions, self, wait)
-        if is_lent and caller_id is not None:
-            begin_scope(lease, caller_id)
-        return lease
+        if _slow_path.is_needed(self, limit):
+            return await _slow_path.acquire(self, limit, caller_id)
+        return await self._wait(limit, caller_id)
 
-    async def _acquire_new(self, limit: float | None, caller_id: CallerId | None) -> Lease:
-        """Like `_acquire`, but never returns the lease of a transaction."""
-        if (
-            self._options.linger is not None
-            and (lease := self._take_lingering(caller_id)) is not None
-        ):
-            return lease
-        thread = this_thread.leases
-        if limit != 0 and thread.by_lock.get(self._key):
-            try:
-                # Report the error as a timeout too, as an enclosing `asyncio.timeout` or `wait_for`
-                # can't be detected here.
-                check_not_nested(self._key, has_timeout=True)
-            except WouldDeadlockError:
-                # A shared lock or a semaphore may admit this caller again, so try without waiting.
-                if self._allows_many_holders():
-                    native = await run_operation(self._native.begin_try_acquire, None)
-                    if native is not None:
-                        return self._wrap_lease(native, caller_id)
-                raise
-        if limit is None and thread.is_secondary:
+    async def _wait(self, limit: float | None, caller_id: CallerId | None) -> Lease:
+        """Suspends this task until the engine grants the lock."""
+        # A wait without a timeout, outside the main thread, could keep the program from exiting.
+        if limit is None and this_thread.leases.is_secondary:
             return self._wrap_lease(await _unbounded.acquire(self), caller_id)
         return self._wrap_lease(await run_operation(self._native.begin_acquire, limit), caller_id)
 
@@ -228,12 +199,8 @@ class Lock(LockBase[Lease]):
             BackendError: The server responded with an error.
         """
         limit = optional_seconds(within, "within")
-        if self._client._unchecked is not None:
-            await self._client._unchecked.run_async(self._client, run_operation)
-        if _streams.returned.get():
-            _streams.make_way(self)
-        if _kept.finders and (lease := _kept.lend(_kept.find_open(), self)) is not None:
-            return lease
+        if _slow_path.is_needed(self, 0):
+            return await _slow_path.try_acquire(self, limit)
         native = await run_operation(self._native.begin_try_acquire, limit)
         return None if native is None else self._wrap_lease(native, None)
 

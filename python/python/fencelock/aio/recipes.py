@@ -10,13 +10,14 @@ from types import TracebackType
 from typing import TYPE_CHECKING, NoReturn, Self
 
 from fencelock import _native
-from fencelock._api._sets import LeasesBase, LossNotice
+from fencelock._api._sets import LeasesBase
 from fencelock._arguments import _hints
 from fencelock._arguments._deferred import refuse_deferred_work, refuse_unstarted_generator
 from fencelock._arguments._options import Duration, check_callback, check_on_lost, timeout_seconds
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes._commits import CommitGuard
 from fencelock._scopes._entries import Entries, FrameInfo, find_with_frame
+from fencelock._scopes._held_sets import LossNotice
 from fencelock._scopes._tracking import CallerId, begin_set_scope, current_caller
 from fencelock._transactions import _kept
 from fencelock.aio import lease as _lease

@@ -20,12 +20,12 @@ from sqlalchemy import event
 from sqlalchemy.engine import Connection, Engine, RootTransaction
 from sqlalchemy.util import await_only
 
+from fencelock._frameworks._statements import has_failed, is_write
 from fencelock._process import _greenlets
 from fencelock._scopes._commits import before_commit, note_transaction
 from fencelock._transactions import _callers, _holds
 from fencelock._transactions._callers import used_in_context
 from fencelock._transactions._kept import PendingJob, Transaction, Wait, finders
-from fencelock._transactions._statements import has_failed, is_write
 from fencelock.errors import WouldDeadlockError
 
 TEST_OPTION: Final = "fencelock_test_transaction"

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 from weakref import ref
 
 from fencelock._arguments._deferred import has_kind, is_flask_stream
+from fencelock._process._frames import threadpool_iterator
 from fencelock._scopes._tracking import end_scope
 from fencelock._transactions import _kept
 from fencelock.errors import NotHeldError
@@ -189,7 +190,7 @@ def _has_work_left(content: object) -> bool:
         if content.__name__ != "iterate_in_threadpool":
             return True
         # Starlette wraps every synchronous content in this generator.
-        content = content.ag_frame.f_locals.get("iterator")
+        content = threadpool_iterator(content.ag_frame)
     return isinstance(content, GeneratorType) and content.gi_frame is not None
 
 

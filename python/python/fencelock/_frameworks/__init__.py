@@ -1,6 +1,7 @@
 """Attaches the hooks of Django and SQLAlchemy as soon as the program has imported them.
 
-The first lock would be too late: a write before it already makes its transaction count.
+The hooks report transactions to `_transactions`, which imports no framework. Attaching them at the
+first lock would be too late, as they would miss a write that its transaction has made before.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from fencelock._process import _events
 
 if TYPE_CHECKING:
     # PyInstaller packs only the modules that an import statement names.
-    from fencelock._transactions import (  # noqa: F401
+    from fencelock._frameworks import (  # noqa: F401
         _anyio,
         _django,
         _executors,
@@ -43,7 +44,7 @@ def _install_hooks(framework: str) -> None:
     try:
         for hooks, needed in _HOOKS.items():
             if framework in needed and needed <= _imported:
-                importlib.import_module(f"fencelock._transactions.{hooks}")
+                importlib.import_module(f"fencelock._frameworks.{hooks}")
     except Exception as error:
         # An error here would fail the program's own import of the framework.
         _events.logger.warning(

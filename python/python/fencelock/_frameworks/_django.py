@@ -23,10 +23,10 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorWrapper
 
 from fencelock import _native
+from fencelock._frameworks._statements import has_failed, is_write
 from fencelock._scopes._commits import before_commit, note_transaction
 from fencelock._scopes._tracking import is_in_event_loop
 from fencelock._transactions._kept import PendingJob, Transaction, finders
-from fencelock._transactions._statements import has_failed, is_write
 
 _ATTRIBUTE = "_fencelock_transaction"
 """The attribute of a connection that has its `_DjangoTransaction`."""

@@ -16,9 +16,7 @@ from sqlalchemy.orm.session import Session, SessionTransaction, _sessions
 from sqlalchemy.orm.state import InstanceState
 from sqlalchemy.util import ThreadLocalRegistry
 
-from fencelock._transactions import _callers
-from fencelock._transactions._kept import Transaction
-from fencelock._transactions._sqlalchemy import (
+from fencelock._frameworks._sqlalchemy import (
     CREATOR,
     AlchemyTransaction,
     by_root,
@@ -28,6 +26,8 @@ from fencelock._transactions._sqlalchemy import (
     transaction_of,
     wait,
 )
+from fencelock._transactions import _callers
+from fencelock._transactions._kept import Transaction
 
 _THREAD: Final = "_fencelock_thread"
 """The attribute of a session that has the thread for which a `scoped_session` keeps it."""

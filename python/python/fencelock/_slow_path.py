@@ -1,0 +1,126 @@
+"""The one place where frameworks, greenlets and other special cases enter an acquire.
+
+A `Lock` asks `is_needed`. If the answer is no, it calls the engine directly. Otherwise it leaves
+the acquire to `take` or `try_take`, or in an event loop to their counterparts in `aio._slow_path`.
+A new case needs a condition in `is_needed`, and a step in those functions.
+"""
+
+from __future__ import annotations
+
+import sys
+from typing import TYPE_CHECKING, Any
+
+from fencelock import _native
+from fencelock._api import _streams
+from fencelock._process import _events, _greenlets
+from fencelock._scopes._own_waits import explain_own_wait, has_acquired
+from fencelock._scopes._tracking import (
+    CallerId,
+    begin_scope,
+    check_holder_not_blocked,
+    check_not_nested,
+    this_thread,
+)
+from fencelock._transactions import _kept
+from fencelock.errors import WouldDeadlockError
+
+if TYPE_CHECKING:
+    from fencelock._api._base import LockBase
+    from fencelock.lease import Lease
+    from fencelock.lock import Lock
+
+
+def is_needed(lock: LockBase[Any], limit: float | None) -> object:
+    """Returns a true value if an acquire with this timeout may need more than the engine's call."""
+    return (
+        # Django or SQLAlchemy is imported, so a transaction may keep the lock.
+        _kept.finders
+        # The client may still have the lock from its last holder.
+        or lock._options.linger is not None
+        # gevent or eventlet may run the caller, whose thread must then not block.
+        or "greenlet" in sys.modules
+        # A streaming response of the caller may hold the lock.
+        or _streams.returned.get()
+        # A lazy `connect` has not yet checked the Redis client that it was given.
+        or lock._client._unchecked is not None
+        # The event thread is not running, as after a fork.
+        or _events.started_generation != _native.fork_generation()
+        # This thread holds the lock, and may be about to wait for itself.
+        or (
+            limit != 0
+            and (thread := this_thread.leases).by_lock.get(lock._key)
+            and thread.has_held(lock._key)
+        )
+    )
+
+
+def take(lock: Lock, limit: float | None, caller_id: CallerId | None) -> Lease:
+    """Implements `Lock._take` for the cases of `is_needed`."""
+    if lock._client._unchecked is not None:
+        lock._client._unchecked.run(lock._client)
+    if _streams.returned.get():
+        _streams.make_way(lock)
+    if not _kept.finders:
+        return _take_new(lock, limit, caller_id)
+    transactions = _kept.find_open()
+    if (lease := _take_kept(lock, transactions, caller_id)) is not None:
+        return lease
+    with _kept.waiting(transactions, lock, limit) as limit_inside:
+        return _take_new(lock, limit_inside, caller_id)
+
+
+def _take_new(lock: Lock, limit: float | None, caller_id: CallerId | None) -> Lease:
+    """Like `take`, but never returns a lease that a transaction keeps."""
+    if lock._options.linger is not None and (lease := lock._take_lingering(caller_id)) is not None:
+        return lease
+    if _events.started_generation != _native.fork_generation():
+        _events.start()
+    key, thread = lock._key, this_thread.leases
+    may_wait_for_itself = limit != 0 and thread.by_lock.get(key) and thread.has_held(key)
+    hub = _greenlets.current_hub() if "greenlet" in sys.modules else None
+    may_block_holder = may_wait_for_itself and hub is None and "asyncio" in sys.modules
+    if may_wait_for_itself:
+        try:
+            check_not_nested(key, has_timeout=limit is not None)
+            if may_block_holder:
+                check_holder_not_blocked(key, has_timeout=limit is not None)
+        except WouldDeadlockError:
+            # A shared lock or a semaphore may admit this caller again, so try without waiting.
+            lease = try_take(lock, None, caller_id) if lock._allows_many_holders() else None
+            if lease is None:
+                raise
+            return lease
+    if hub is not None:
+        return lock._wrap_lease(hub.run(lock._native.begin_acquire, limit), caller_id)
+    if may_block_holder and has_acquired(key):
+        with explain_own_wait(key):
+            return lock._wait(limit, caller_id)
+    return lock._wait(limit, caller_id)
+
+
+def try_take(lock: Lock, within: float | None, caller_id: CallerId | None) -> Lease | None:
+    """Implements `Lock._try_take` for the cases of `is_needed`."""
+    if _events.started_generation != _native.fork_generation():
+        _events.start()
+    if lock._client._unchecked is not None:
+        lock._client._unchecked.run(lock._client)
+    if _streams.returned.get():
+        _streams.make_way(lock)
+    if _kept.finders and (lease := _take_kept(lock, _kept.find_open(), caller_id)):
+        return lease
+    hub = _greenlets.current_hub()
+    if hub is None:
+        native = lock._native.try_acquire(within)
+    else:
+        native = hub.run(lock._native.begin_try_acquire, within)
+    return None if native is None else lock._wrap_lease(native, caller_id)
+
+
+def _take_kept(
+    lock: Lock, transactions: list[_kept.Transaction], caller_id: CallerId | None
+) -> Lease | None:
+    """Returns the lease that one of the transactions keeps for this lock, if there is one."""
+    lease = _kept.lend(transactions, lock)
+    if lease is not None and caller_id is not None:
+        begin_scope(lease, caller_id)
+    return lease

@@ -1,0 +1,66 @@
+"""The special cases of an acquire in an event loop. `fencelock._slow_path` lists them."""
+
+from __future__ import annotations
+
+import functools
+from typing import TYPE_CHECKING
+
+from fencelock._api import _streams
+from fencelock._scopes._tracking import CallerId, begin_scope, check_not_nested, this_thread
+from fencelock._slow_path import is_needed as is_needed
+from fencelock._transactions import _kept
+from fencelock.aio._port import run_operation
+from fencelock.errors import WouldDeadlockError
+
+if TYPE_CHECKING:
+    from fencelock.aio.lease import Lease
+    from fencelock.aio.lock import Lock
+
+
+async def acquire(lock: Lock, limit: float | None, caller_id: CallerId | None) -> Lease:
+    """Implements `Lock._acquire` for the cases of `is_needed`."""
+    if lock._client._unchecked is not None:
+        await lock._client._unchecked.run_async(lock._client, run_operation)
+    if _streams.returned.get():
+        _streams.make_way(lock)
+    if not _kept.finders:
+        return await _acquire_new(lock, limit, caller_id)
+    transactions, is_lent = _kept.find_open(), True
+    if (lease := _kept.lend(transactions, lock)) is None:
+        with _kept.waiting(transactions, lock, limit) as limit_inside:
+            wait = functools.partial(_acquire_new, lock, limit_inside, caller_id)
+            lease, is_lent = await _kept.wait_or_borrow(transactions, lock, wait)
+    if is_lent and caller_id is not None:
+        begin_scope(lease, caller_id)
+    return lease
+
+
+async def _acquire_new(lock: Lock, limit: float | None, caller_id: CallerId | None) -> Lease:
+    """Like `acquire`, but never returns a lease that a transaction keeps."""
+    if lock._options.linger is not None and (lease := lock._take_lingering(caller_id)) is not None:
+        return lease
+    if limit != 0 and this_thread.leases.by_lock.get(lock._key):
+        try:
+            # Report the error as a timeout too, as an enclosing `asyncio.timeout` or `wait_for`
+            # can't be detected here.
+            check_not_nested(lock._key, has_timeout=True)
+        except WouldDeadlockError:
+            # A shared lock or a semaphore may admit this caller again, so try without waiting.
+            if lock._allows_many_holders():
+                native = await run_operation(lock._native.begin_try_acquire, None)
+                if native is not None:
+                    return lock._wrap_lease(native, caller_id)
+            raise
+    return await lock._wait(limit, caller_id)
+
+
+async def try_acquire(lock: Lock, within: float | None) -> Lease | None:
+    """Implements `Lock.try_acquire` for the cases of `is_needed`."""
+    if lock._client._unchecked is not None:
+        await lock._client._unchecked.run_async(lock._client, run_operation)
+    if _streams.returned.get():
+        _streams.make_way(lock)
+    if _kept.finders and (lease := _kept.lend(_kept.find_open(), lock)) is not None:
+        return lease
+    native = await run_operation(lock._native.begin_try_acquire, within)
+    return None if native is None else lock._wrap_lease(native, None)
