@@ -1,10 +1,21 @@
-"""Checks that the core's layers depend only downwards, and that the lower ones do no I/O."""
+"""Checks that the layers of the core and of the Python package depend only downwards.
 
+    layers.py [core] [python]
+
+The core's lower layers must also do no I/O, and Python's modules must form no cycle.
+ARCHITECTURE.md describes the layers.
+"""
+
+import ast
 import re
 import sys
+from collections.abc import Callable, Container, Iterator
+from graphlib import CycleError, TopologicalSorter
+from importlib.util import resolve_name
 from pathlib import Path
 
-SOURCE = Path(__file__).resolve().parents[2] / "core" / "src"
+ROOT = Path(__file__).resolve().parents[2]
+SOURCE = ROOT / "core" / "src"
 # From top to bottom. The public API and its internal part are above all layers.
 API = ["api", "internal"]
 HOSTS = ["native", "embedded", "process", "portable"]
@@ -19,6 +30,26 @@ BACKENDS = re.compile(
 # Flow control gets descriptions and returns decisions. It uses nothing of the client but the
 # helpers for its invariants. The pattern does not match the visibility `pub(in crate::client)`.
 CLIENT = re.compile(r"\bClient\b|\bsuper::super\b|\bcrate::client::(?!invariants\b)")
+
+PACKAGE = ROOT / "python" / "python" / "fencelock"
+# The files and folders at the top of the Python package, from the top layer to the bottom one.
+PYTHON_LAYERS = [
+    "__init__",
+    "celery django fastapi filelock measurements otel redis valkey"
+    " _distributed _drop_in _exit _frameworks _spans",
+    "aio",
+    "client lease lock recipes _every _fenced _fenced_file _locked _slow_path",
+    "_api",
+    "_transactions",
+    "_redis",
+    "_scopes",
+    "_arguments",
+    "_process",
+    "errors _inspection _native _secrets",
+]
+PYTHON_DEPTHS = {name: depth for depth, names in enumerate(PYTHON_LAYERS) for name in names.split()}
+# Code that reads a frame's variables breaks when they are renamed, so only this module may do so.
+FRAME_READER = "fencelock._process._frames"
 
 
 def upward_use_pattern(layer: str) -> re.Pattern[str]:
@@ -45,8 +76,8 @@ def forbidden_patterns(layer: str, path: Path) -> list[re.Pattern[str]]:
     return patterns
 
 
-def main() -> int:
-    found = [
+def find_core_errors() -> list[str]:
+    return [
         f"{path.relative_to(SOURCE)}:{text[: use.start()].count(chr(10)) + 1}: {use[0]}"
         for layer in API + LAYERS
         for path in sorted((SOURCE / layer).rglob("*.rs"))
@@ -56,6 +87,73 @@ def main() -> int:
         for pattern in forbidden_patterns(layer, path)
         for use in pattern.finditer(text)
     ]
+
+
+def runtime_nodes(node: ast.AST) -> Iterator[ast.AST]:
+    """Yields a node and all below it, also in functions, but not under `if TYPE_CHECKING:`."""
+    yield node
+    children = list(ast.iter_child_nodes(node))
+    if isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING":
+        children = [*node.orelse]
+    for child in children:
+        yield from runtime_nodes(child)
+
+
+def imported_modules(
+    node: ast.Import | ast.ImportFrom, parent: str, modules: Container[str]
+) -> list[str]:
+    """Returns those of `modules` that a statement imports. A relative import starts at `parent`."""
+    names = [alias.name for alias in node.names]
+    if isinstance(node, ast.ImportFrom):
+        source = resolve_name("." * node.level + (node.module or ""), parent)
+        names = [f"{source}.{name}" if f"{source}.{name}" in modules else source for name in names]
+    return [name for name in dict.fromkeys(names) if name in modules]
+
+
+def module_name(path: Path) -> str:
+    return ".".join(path.with_suffix("").parts).removesuffix(".__init__")
+
+
+def python_depth(module: str) -> int | None:
+    """Returns the index of a module's layer in `PYTHON_LAYERS`; None if it has no layer."""
+    return PYTHON_DEPTHS.get(f"{module}.__init__".split(".")[1])
+
+
+def find_python_errors(package: Path = PACKAGE) -> list[str]:
+    files = sorted([*package.rglob("*.py"), *package.rglob("*.pyi")])
+    paths = {module_name(path.relative_to(package.parent)): path for path in files}
+    errors = []
+    imports: dict[str, list[str]] = {module: [] for module in paths}
+    for module, path in paths.items():
+        file = path.relative_to(package).as_posix()
+        if (depth := python_depth(module)) is None:
+            errors.append(f"{file}: is in no layer; add it to PYTHON_LAYERS and ARCHITECTURE.md")
+            continue
+        if path.suffix == ".pyi":
+            # A stub's imports never run.
+            continue
+        parent = module_name(path.parent.relative_to(package.parent))
+        for node in runtime_nodes(ast.parse(path.read_bytes())):
+            if isinstance(node, ast.Import | ast.ImportFrom):
+                for imported in imported_modules(node, parent, paths):
+                    imports[module].append(imported)
+                    if (other := python_depth(imported)) is not None and other < depth:
+                        errors.append(f"{file}:{node.lineno}: imports {imported} from above")
+            elif getattr(node, "attr", None) == "f_locals" and module != FRAME_READER:
+                errors.append(f"{file}:{node.lineno}: reads a frame's variables")
+    try:
+        TopologicalSorter(imports).prepare()
+    except CycleError as error:
+        errors.append(f"a cycle of imports: {' -> '.join(reversed(error.args[1]))}")
+    return errors
+
+
+def main() -> int:
+    checks: dict[str, Callable[[], list[str]]] = {
+        "core": find_core_errors,
+        "python": find_python_errors,
+    }
+    found = [error for name in sys.argv[1:] or checks for error in checks[name]()]
     print(*found, sep="\n", end="\n" if found else "")
     return 1 if found else 0
 

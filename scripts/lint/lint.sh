@@ -73,6 +73,7 @@ format_python() {
 }
 lint_python() {
     local folder
+    check "$bin/python" scripts/lint/layers.py python
     check inside python mypy
     # These folders are no packages, and some of their modules have the same names.
     for folder in $(with_files dirname -- 'scripts/*.py' 'demo/*.py' 'conformance/docs/*.py' | sort -u); do
@@ -152,7 +153,7 @@ cargo_fmt() {
 clippy() { PYO3_NO_PYTHON=1 cargo clippy --quiet --locked "$@" -- -D warnings; }
 format_rust() { cargo_fmt --check; }
 lint_rust() {
-    check "$(find_python)" scripts/lint/layers.py
+    check "$(find_python)" scripts/lint/layers.py core
     check "$(find_python)" scripts/build/workspace.py --check
     check clippy --workspace --all-targets
     check clippy -p fencelock-wasm --target wasm32-unknown-unknown
