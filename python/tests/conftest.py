@@ -400,10 +400,10 @@ class Program:
         if got != line:
             pytest.fail(f"expected {line!r}, got:\n{got}\n{self.end()[1]}")
 
-    def expect_turns(self, count: int) -> None:
-        """Reads the number of each turn of a loop, so that each has a `HANG_LIMIT` of its own."""
-        for turn in range(count):
-            self.expect(str(turn))
+    def expect_iterations(self, count: int) -> None:
+        """Reads the number of each iteration of a loop, so that each has its own `HANG_LIMIT`."""
+        for iteration in range(count):
+            self.expect(str(iteration))
 
     def end(self) -> tuple[int, str]:
         """Waits for the exit. Returns the exit code and the rest of the output."""

@@ -50,7 +50,7 @@ def deliver(
 ) -> list[Any]:
     """Runs a task as a worker does. Returns the headers of the messages that it queued.
 
-    `message` is one of those, to deliver it in turn.
+    `message` is one of those, to deliver it next.
     """
     request = {"id": id, "retries": retries, "called_directly": False}
     request |= (message or {}) | {"args": args, "kwargs": {}}

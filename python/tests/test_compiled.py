@@ -17,10 +17,10 @@ from conftest import Run
 
 def frameless(steps: Iterator[Any]) -> Any:
     """Returns a coroutine that calls each step from C, and yields to the loop after each."""
-    # A failed lookup turns each result into the None that asks the loop for another turn.
-    turns = map({}.get, map(call, steps))
+    # A failed lookup maps each result to the None that asks the loop for another iteration.
+    results = map({}.get, map(call, steps))
     methods = dict.fromkeys(("send", "throw", "close"))  # Tasks resume by `__next__`.
-    methods |= {"__next__": turns.__next__, "__await__": lambda self: self}
+    methods |= {"__next__": results.__next__, "__await__": lambda self: self}
     return type("Compiled", (Coroutine,), methods)()
 
 
@@ -30,18 +30,18 @@ def test_each_task_releases_its_own_leases(
 ) -> None:
     lock = client.lock(name, slots=3 * depth, ttl=600)
 
-    def work(turns: int) -> Iterator[Any]:
+    def work(iterations: int) -> Iterator[Any]:
         leases: list[fencelock.Lease] = []
         for _ in range(depth):
             yield partial(leases.extend, map(call, [lock.__enter__]))
-        yield from [int] * turns
+        yield from [int] * iterations
         while leases:
             assert all(lease.is_held() for lease in leases)
             yield partial(lock.__exit__, None, None, None)
             assert not leases.pop().is_held()
 
     async def main() -> None:
-        await asyncio.gather(*(frameless(work(turns)) for turns in (5, 1, 9)))
+        await asyncio.gather(*(frameless(work(iterations)) for iterations in (5, 1, 9)))
 
     run(main())
     assert not client.inspect(name).holders

@@ -65,5 +65,5 @@ lease.release()
 @pytest.mark.parametrize("part", range(ROUNDS))
 def test_no_child_of_a_busy_process_hangs(program: Callable[[str], Program], part: int) -> None:
     forking = program(FORKING)
-    forking.expect_turns(FORKS)
+    forking.expect_iterations(FORKS)
     assert forking.end() == (0, "")

@@ -102,3 +102,30 @@ def test_a_handler_does_not_wait_behind_the_wait_that_it_interrupted(
     held.release()
     # Neither of the two waits is left in the queue.
     client.lock(name, ttl=600).acquire(timeout=HANG_LIMIT).release()
+
+
+@pytest.mark.unix("signals")
+def test_a_handler_may_wait_for_a_lock_whose_earlier_wait_has_ended(
+    client: fencelock.Client, name: str
+) -> None:
+    earlier, interrupted = client.lock(f"{name}-earlier", ttl=600), client.lock(name, ttl=600)
+
+    def interrupt_the_wait() -> None:
+        eventually(lambda: client.inspect(name).waiters, "the wait")
+        signal.raise_signal(signal.SIGALRM)
+
+    sender = threading.Thread(target=interrupt_the_wait)
+    held = [earlier.acquire(), interrupted.acquire()]
+    with pytest.raises(fencelock.AcquireTimeoutError):
+        earlier.acquire(timeout=0.3)
+    before = signal.signal(signal.SIGALRM, lambda _signal, _frame: earlier.acquire(timeout=0.3))
+    try:
+        sender.start()
+        with pytest.raises(fencelock.AcquireTimeoutError) as raised:
+            interrupted.acquire(timeout=HANG_LIMIT)
+    finally:
+        sender.join()
+        signal.signal(signal.SIGALRM, before)
+    assert (type(raised.value), raised.value.lock) == (fencelock.AcquireTimeoutError, earlier.name)
+    for lease in held:
+        lease.release()

@@ -31,3 +31,8 @@ def test_inspection_takes_one_holder_or_all(seen: tuple[Any, ...]) -> None:
     assert dataclasses.replace(made, holders=()) == Inspection("a", None, 0)
     assert dataclasses.asdict(made)["holder"] == dataclasses.asdict(HOLDER)
     assert pickle.loads(pickle.dumps(made)).holder == HOLDER
+
+
+@pytest.mark.parametrize("value", [HOLDER, Inspection("a", HOLDER)], ids=["holder", "inspection"])
+def test_a_pickle_names_the_public_module(value: object) -> None:
+    assert f"fencelock.client\n{type(value).__name__}\n".encode() in pickle.dumps(value, 2)

@@ -215,7 +215,7 @@ def interrupt(*_):
 
 signal.signal(signal.SIGALRM, interrupt)
 lock = fencelock.connect().lock(sys.argv[1], ttl=600)
-for turn in range({turns}):
+for iteration in range({iterations}):
     lease, armed = None, True
     try:
         signal.setitimer(signal.ITIMER_REAL, random.uniform(1e-5, 5e-4))
@@ -228,7 +228,7 @@ for turn in range({turns}):
         lease.release()
     # A lease that the interrupt kept from the caller is released in the background.
     lock.acquire(timeout=HANG_LIMIT).release()
-    print(turn, flush=True)
+    print(iteration, flush=True)
 """
 
 
@@ -236,9 +236,9 @@ for turn in range({turns}):
 @pytest.mark.ci
 @pytest.mark.usefixtures("seed")
 def test_signal_at_any_moment_leaves_no_lock(program: Callable[[str], Program]) -> None:
-    turns = 300
-    looping = program(ANY_MOMENT.format(turns=turns))
-    looping.expect_turns(turns)
+    iterations = 300
+    looping = program(ANY_MOMENT.format(iterations=iterations))
+    looping.expect_iterations(iterations)
     assert looping.end() == (0, "")
 
 
@@ -257,8 +257,8 @@ def interrupt(*_):
 signal.signal(signal.SIGALRM, interrupt)
 client = fencelock.connect()
 name, kind = sys.argv[1], "{kind}"
-for turn in range({turns}):
-    names = [f"{{name}}-{{turn}}-{{number}}" for number in range(3)]
+for iteration in range({iterations}):
+    names = [f"{{name}}-{{iteration}}-{{number}}" for number in range(3)]
     locks = [client.lock(each, ttl=600) for each in names]
     try:
         signal.setitimer(signal.ITIMER_REAL, random.uniform(1e-5, 1e-3))
@@ -266,14 +266,14 @@ for turn in range({turns}):
             with client.lock_all(locks):
                 pass
         else:
-            client.once(name, str(turn), lambda: None, ttl=600)
+            client.once(name, str(iteration), lambda: None, ttl=600)
         signal.setitimer(signal.ITIMER_REAL, 0)
     except Interrupt:
         pass
     # Interrupted acquires are undone in the background.
-    for lock in [*locks, client.lock(f"{{name}}@{{turn}}")]:
+    for lock in [*locks, client.lock(f"{{name}}@{{iteration}}")]:
         lock.acquire(timeout=HANG_LIMIT).release()
-    print(turn, flush=True)
+    print(iteration, flush=True)
 """
 
 
@@ -283,9 +283,9 @@ for turn in range({turns}):
 def test_signal_at_any_moment_of_a_recipe_leaves_no_lock(
     program: Callable[[str], Program], kind: str
 ) -> None:
-    turns = 1000 if LONG else 200
-    looping = program(RECIPES.format(kind=kind, turns=turns))
-    looping.expect_turns(turns)
+    iterations = 1000 if LONG else 200
+    looping = program(RECIPES.format(kind=kind, iterations=iterations))
+    looping.expect_iterations(iterations)
     assert looping.end() == (0, "")
 
 
@@ -303,9 +303,9 @@ def interrupt(*_):
 
 signal.signal(signal.SIGALRM, interrupt)
 client = fencelock.connect()
-for turn in range({turns}):
-    lock = client.lock(f"{{sys.argv[1]}}-{{turn}}", ttl=600)
-    other = client.lock(f"{{sys.argv[1]}}-{{turn}}-2", ttl=600)
+for iteration in range({iterations}):
+    lock = client.lock(f"{{sys.argv[1]}}-{{iteration}}", ttl=600)
+    other = client.lock(f"{{sys.argv[1]}}-{{iteration}}-2", ttl=600)
     distributed = fencelock.DistributedLock(lock.name, ttl=600)
     try:
         signal.setitimer(signal.ITIMER_REAL, random.uniform(1e-5, 1e-3))
@@ -316,7 +316,7 @@ for turn in range({turns}):
         pass
     for left in (lock, other):
         left.acquire(timeout=HANG_LIMIT).release()
-    print(turn, flush=True)
+    print(iteration, flush=True)
 """
 
 
@@ -330,9 +330,9 @@ def test_signal_at_any_moment_of_a_scope_leaves_no_lock(
     program: Callable[[str], Program], scope: str
 ) -> None:
     """This includes the moment between `acquire` and `__enter__` in `with lock.acquire()`."""
-    turns = 400 if LONG else 150
-    looping = program(SCOPES.format(scope=scope, turns=turns))
-    looping.expect_turns(turns)
+    iterations = 400 if LONG else 150
+    looping = program(SCOPES.format(scope=scope, iterations=iterations))
+    looping.expect_iterations(iterations)
     assert looping.end() == (0, "")
 
 

@@ -53,8 +53,8 @@ def leader():
         yield lease
         assert file.is_locked
 
-@pytest.mark.parametrize("turn", [1, 2])
-def test_each_test_finds_its_locks_free(turn, leader):
+@pytest.mark.parametrize("iteration", [1, 2])
+def test_each_test_finds_its_locks_free(iteration, leader):
     forgotten.append(lock.acquire(timeout=0))
     forgotten.append(FileLock("a.lock").acquire(timeout=0))
     assert shared.acquire(timeout=0).lock.lock_counter == 1

@@ -93,9 +93,9 @@ def test_every_fills_parameters_and_keeps_hash_tags(
     assert (names[0], ran) == (expected, [True, False, template != expected])
 
 
-def test_an_async_job_has_a_turn_for_each_name() -> None:
+def test_an_async_job_runs_once_for_each_name() -> None:
     async def main() -> None:
-        async with fencelock.aio.connect("memory:turns") as client:
+        async with fencelock.aio.connect("memory:jobs") as client:
 
             @client.every("sync-{tenant}", HOUR)
             async def sync(tenant: str) -> None: ...
@@ -120,17 +120,17 @@ def test_keywords_may_fill_a_field_that_resembles_a_parameter(locks: Any) -> Non
 
 @pytest.mark.parametrize("template", ["sync-{tenant}", "{billing}:{tenant}"])
 @pytest.mark.parametrize("job", [lambda org: None, lambda *args, **kwargs: None])
-def test_a_turn_that_other_arguments_share_is_refused(locks: Any, job: Any, template: str) -> None:
+def test_a_name_that_other_arguments_share_is_refused(locks: Any, job: Any, template: str) -> None:
     sync = locks.every(template, HOUR)(job)
     assert [sync("north"), sync("north")] == [True, False]
-    with pytest.raises(fencelock.InvalidArgumentError, match="share one turn"):
+    with pytest.raises(fencelock.InvalidArgumentError, match="count as one job"):
         sync("south")
 
 
 def test_a_leading_hash_tag_serves_any_arguments(locks: Any, caplog: Log) -> None:
     clean = locks.every("{billing}:cleanup", HOUR)(lambda days: None)
     assert [clean(days) for days in (1, 2, 3)] == [True, False, False]
-    assert warnings_with("share one turn", caplog) == 1
+    assert warnings_with("count as one job", caplog) == 1
 
 
 def test_a_template_that_nothing_fills_is_refused(locks: Any) -> None:

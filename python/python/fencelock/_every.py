@@ -47,7 +47,7 @@ def periodic_lock(lock: LockT, period: Duration) -> LockT:
 
 
 def run_if_due(lock: Lock, job: Job) -> bool:
-    """Runs a job if it is this caller's turn. Returns whether the job ran here."""
+    """Runs a periodic job if it is due and its lock is free. Returns whether it ran here."""
     check_callback(job, "the job")
     lease = lock.try_acquire()
     if lease is None:
@@ -77,7 +77,7 @@ class _DecoratedJob(Generic[LockT]):
     def bind(
         self, /, *args: object, **kwargs: object
     ) -> tuple[LockT, Callable[[Lease | AsyncLease], object]]:
-        # Wrong arguments fail on every host, and not only on the one whose turn it is.
+        # Bind first, so that wrong arguments fail on every host, not only where the job runs.
         given = self._shown.bare.bind(*args, **kwargs).arguments
 
         def job(_lease: Lease | AsyncLease) -> object:

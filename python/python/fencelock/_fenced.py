@@ -92,7 +92,7 @@ class FencedBase:
             return replies
         if status == 0 and self._lease is not None:
             self._lease.confirm()
-        # The refusal of a set has the key of the lost lock in place of the replies.
+        # If the script refuses a set, it returns the key of the lost lock instead of replies.
         failure = reply[-status] if status < 0 else next(iter(replies), b"")
         if isinstance(failure, str):
             failure = failure.encode(errors="replace")
@@ -169,7 +169,7 @@ def fenced(
     Args:
         client: A client or a cluster client of redis-py or valkey-py.
         lease: The lease to write under, or the `Leases` of `lock_all`. The commands then run only
-            while all of them hold that the program has not released.
+            while every lease is still held, apart from those that the program has released.
         mark: A key that keeps the greatest fencing token. The commands then run unless a greater
             token has used that key, so the lock may be on any store. Reads must be fenced, too.
             By default, they run if the lease holds at that instant: the data must be in the lock's

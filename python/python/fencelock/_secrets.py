@@ -20,7 +20,7 @@ _PASSWORD: Final = re.compile(
     re.IGNORECASE | re.VERBOSE,
 )
 _PLACEHOLDER: Final = re.compile(r"(?:password|secret|…|\.\.\.)[).`]*", re.IGNORECASE)
-"""What our own advice has in the place of a password."""
+"""The placeholders for a password in fencelock's own messages, which need no hiding."""
 
 
 def _hide(found: re.Match[str]) -> str:
@@ -46,7 +46,7 @@ def hiding_in_repr(kind: type[T]) -> type[T]:
 
 
 def hide_in_record(record: logging.LogRecord) -> bool:
-    """The filter of our logger. It drops no record."""
+    """Hides the passwords in a log record. As a filter of the logger, it lets every record pass."""
     message = record.getMessage()
     if (hidden := hide_passwords(message)) != message:
         record.msg, record.args = hidden, ()

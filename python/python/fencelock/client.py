@@ -504,7 +504,7 @@ class Client(ClientBase):
         max_hold: Duration | None = None,
         until_commit: bool = True,
     ) -> bool | Decorator:
-        """Runs a periodic job if it is this host's turn. Without `job`, returns a decorator.
+        """Runs a periodic job on one host in each period. Without `job`, returns a decorator.
 
         This starts no timer: call it on each host at its start, and then once in each period, or
         every few minutes if the period is longer. For a job at a fixed hour, call it only at that

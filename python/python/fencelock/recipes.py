@@ -97,7 +97,7 @@ class LocksBase(Generic[LockT]):
         return leases
 
     def _not_lent(self, lent: Mapping[int, LeaseBase]) -> list[LockT]:
-        """Returns the locks that are left to acquire, beside the leases of a transaction."""
+        """Returns the locks that are left to acquire, as no transaction has lent their leases."""
         return [lock for index, lock in enumerate(self._locks) if index not in lent]
 
     def _in_order(self, lent: Mapping[int, LeaseT], others: Iterable[LeaseT]) -> list[LeaseT]:
@@ -166,8 +166,8 @@ class Leases(LeasesBase[Lease]):
     def on_lost(self, callback: Callable[[Lease], object]) -> None:
         """Calls `callback(lease)` for each lease that is lost, in the order of the losses.
 
-        The callback runs as that of `Lease.on_lost` does, and soon for the losses so far. It never
-        runs for a loss after the release, or once this object is garbage-collected.
+        The callback runs like one of `Lease.on_lost`, and is also called for earlier losses. It
+        never runs for a loss after the release, or once this object is garbage-collected.
 
         Raises:
             InvalidArgumentError: The callback can't be called, or is a coroutine function.
@@ -187,7 +187,7 @@ class Leases(LeasesBase[Lease]):
         try:
             self.check()
         except LockLostError as loss:
-            # No block begins, so no end of a block would release the intact leases.
+            # `with` calls no exit method after a failed entry, so release the other leases here.
             exit_scope(self._release_at_scope_end, loss)
             raise
         begin_set_scope(self._set, current_caller())

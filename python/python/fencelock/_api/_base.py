@@ -76,7 +76,8 @@ class ClientBase(metaclass=_hints.HintedMeta):
         self._native = native
         self._store = native.server, native.prefix
         self._grace_end: float | None = None
-        # The check of a lazy `connect`'s Redis client, until it has passed.
+        # A lazy `connect` checks the Redis client that it was given at the first acquire. This is
+        # None once that check has passed, or if there is none.
         self._unchecked: LazyCheck | None = None
         self._credentials: CredentialSource | None = None
         live_clients.add(self)
@@ -84,7 +85,8 @@ class ClientBase(metaclass=_hints.HintedMeta):
         _workers.register_finalizer()
 
     def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
-        # `is_finalizing` is a default value, as the exit may have cleared the modules.
+        # `is_finalizing` is bound as a default argument, as the interpreter's exit may have cleared
+        # this module's globals.
         if not is_finalizing() and hasattr(self, "_credentials"):
             keep_for_leases(self)
 
@@ -384,7 +386,8 @@ class LeaseBase(metaclass=_hints.HintedMeta):
     )
 
     _display_name: ClassVar[str]
-    # These are in `__dict__` once they are set, so that other leases don't pay for them.
+    # The following attributes have class defaults instead of slots, so that a lease that never sets
+    # them doesn't pay for them.
     _was_kept = False
     """Whether a transaction has ever kept the lease."""
     _is_streamed = False
@@ -392,7 +395,7 @@ class LeaseBase(metaclass=_hints.HintedMeta):
     _job: PendingJob | None = None
     """The last run of a job that has finished under this lease."""
     _hold: _holds.Hold | None = None
-    """With SQLAlchemy, the time since the last acquire; None after its release."""
+    """With SQLAlchemy, tracks the transactions used since the last acquire; None once released."""
     _owners: _holds.Owners = frozenset()
     """With SQLAlchemy, the transactions that may share the lease while it is kept."""
 
@@ -418,7 +421,7 @@ class LeaseBase(metaclass=_hints.HintedMeta):
         return self._native.is_held()
 
     def _leases_of(self, key: LockKey | None) -> Sequence[LeaseBase]:
-        """Returns what a scope of this lease holds, of one lock or of all."""
+        """Returns this lease if it is of the lock `key`, or if `key` is None, as `HeldSet` does."""
         return (self,) if key in (None, self._lock._key) else ()
 
     def _add_callback(self, callback: Callable[[Any], object]) -> int:

@@ -33,16 +33,19 @@ _permanent_clients: set[object] = set()
 """Keeps the shared clients that last as long as the process."""
 
 _recent_clients: deque[object] = deque(maxlen=4)
-"""Keeps the last new clients, for programs that make a Redis client for each request."""
+"""Keeps the newest shared clients open, for programs that make a Redis client for each request."""
 
 _recurring_clients: deque[object] = deque(maxlen=64)
-"""Keeps the last clients that were needed again after their end, as for many pools."""
+"""Keeps shared clients open that had to be created a second time, as when many pools alternate."""
 
 _opened_servers: deque[int] = deque(maxlen=256)
-"""The hashes of the last servers without a provider for which a client was made, with its class."""
+"""The hashes of (client class, server) of recently created clients that use no provider."""
 
 _opened_with_provider: WeakKeyDictionary[Server, set[type]] = WeakKeyDictionary()
-"""Like `_opened_servers`, as long as the pool lives. A new provider may get an old one's hash."""
+"""The classes of the clients that were created for each server with a provider.
+
+These can't be in `_opened_servers`, as a new provider may get the hash of a collected one.
+"""
 
 
 def resolve(given: object, tls: TlsParts, *, has_prefix: bool = False) -> Server:
@@ -68,7 +71,7 @@ def server_of(client: object) -> Server:
 
 
 def _without_plain_provider(server: Server) -> Server:
-    """Drops a provider whose login the URL has, so that pools with equal ones share a client."""
+    """Drops a provider whose fixed login is also in the URL, so that pools can share a client."""
     is_plain = server.provider is not None and server.provider.is_plain
     return Server(server.url, server.tls) if is_plain else server
 
@@ -78,8 +81,9 @@ def shared_client(
 ) -> ClientT:
     """Returns the process-wide lazy client for a server. The first call creates it.
 
-    Unless it `is_permanent`, the client closes once it is unused, and not among the last few. A
-    client with a provider is never permanent, as each pool may have a provider of its own.
+    Unless `is_permanent` is set, the client closes once nothing uses it and newer clients have
+    displaced it. A client with a provider is never permanent, as each pool may have a provider of
+    its own.
     """
     clients: Any = _clients
     key: object = client_class, server

@@ -38,7 +38,7 @@ class LeasesBase(tuple[LeaseT, ...]):
         return None if reason is None else LossReason(reason)
 
     def check(self) -> None:
-        """Raises unless every lease is held that the program has not released by itself.
+        """Raises unless every lease is still held, apart from those that the program has released.
 
         Call it between the steps of long work. Its time does not depend on the number of leases.
 

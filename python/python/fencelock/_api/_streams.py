@@ -27,7 +27,7 @@ T = TypeVar("T")
 _END: Final = object()
 
 returned: ContextVar[tuple[ref[_Stream], ...]] = ContextVar("fencelock_streams", default=())
-"""The streams that were returned to the caller, or whose generator the caller is in."""
+"""The streams that decorated calls have returned in this context, or that are running in it."""
 
 
 class _Stream:
@@ -52,7 +52,10 @@ class _Stream:
             self.end()
 
     def make_way(self) -> None:
-        """Ends the hold. If the generator has asked for the lock, it goes on under its own."""
+        """Releases the lease for a new acquire.
+
+        If the generator itself makes that acquire, it may continue, under its own lease.
+        """
         self._has_passed_lock_on = self._is_in_step
         self.end()
 
@@ -113,7 +116,7 @@ class _Stream:
 
 
 def make_way(lock: LockBase[Any]) -> None:
-    """Ends the hold of a stream that only the caller could finish, before it acquires that lock.
+    """Releases the caller's own streams' leases of this lock, as it would wait for them forever.
 
     A generator may take the lock itself, and Django's test client leaves a response unread.
     """
@@ -167,7 +170,7 @@ def hold_for_result(function: Callable[..., object], result: T, lease: LeaseBase
     is_tuple = type(result) is tuple and bool(result)
     parts: Any = result if is_tuple else (result,)
     body = parts[0]
-    # A function's own body is refused afterwards.
+    # If `function` is itself a generator function, `refuse_deferred_work` refuses its result.
     if not is_flask_stream(body) or (not is_tuple and has_kind(function, "a generator function")):
         hold_for_response(result, lease)
     elif _has_work_left(body) and lease.is_held():
@@ -195,7 +198,8 @@ def _has_work_left(content: object) -> bool:
 
 
 def _take_over(lease: LeaseBase, current: ContextVar[Any] | None) -> _Stream:
-    # The caller's transaction must keep the lease, too, and lends it to the stream.
+    # The lease must outlast both the caller's transaction and the stream. So the transaction keeps
+    # it, and lends it to the stream.
     if _kept.finders and (transactions := _kept.find_open()) and _kept.keep(lease, transactions):
         _kept.lend(transactions, lease._lock)
     end_scope(lease)
@@ -206,7 +210,7 @@ def _take_over(lease: LeaseBase, current: ContextVar[Any] | None) -> _Stream:
 
 
 def _hold_in_starlette(response: Any, stream: _Stream) -> None:  # noqa: ANN401
-    """Starlette does not close the generator when its HTTP client disconnects, so this does."""
+    """Closes the generator when the HTTP client disconnects, which Starlette does not do."""
     body = response.body_iterator = stream.chunks_async(response.body_iterator)
     # A bound method would make a cycle, which delays the release of a dropped response.
     inner, weak = vars(response).get("stream_response"), ref(response)

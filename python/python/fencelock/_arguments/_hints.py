@@ -69,7 +69,7 @@ class _Decorator:
 def as_decorator(decorate: DecoratorT, misuse: str) -> DecoratorT:
     """Makes `if`, `with` and `await` of a decorator fail with the message `misuse`.
 
-    A plain function is true, so an `if` would run its work without the lock.
+    A plain function counts as true, so the body of an `if` would run without the lock.
     """
     return cast("DecoratorT", _Decorator(decorate, misuse))
 

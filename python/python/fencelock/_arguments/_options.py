@@ -59,7 +59,7 @@ _repr.maxstring = _repr.maxother = _repr.maxlong = 200
 def short_repr(value: object) -> str:
     """Returns a shortened `repr` for an error message."""
     try:
-        # Shortening could cut off the sign by which a password is recognised.
+        # Hide passwords first: shortening could cut off the `@` or `password=` that marks one.
         return _repr.repr(hide_passwords(value) if isinstance(value, str) else value)
     except ValueError:  # An int with more digits than Python converts to str.
         return "a very large number"

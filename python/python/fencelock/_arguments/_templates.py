@@ -118,21 +118,21 @@ def _refuse_typos(name: str, tags: Collection[str], parameters: list[str]) -> No
         if meant := parameters if is_positional else get_close_matches(tag, candidates):
             raise InvalidArgumentError(
                 f"job {name!r}: {{{tag}}} is no parameter of the function, so calls with different "
-                f"arguments would share one turn; write {{{meant[0]}}}. {_LITERAL_ADVICE}",
+                f"arguments would count as one job; write {{{meant[0]}}}. {_LITERAL_ADVICE}",
                 lock=name,
             )
 
 
 def _check_same_arguments(name: str, first: dict[str, Any], values: dict[str, Any]) -> None:
-    """Refuses a call that would be skipped for an earlier one with other arguments."""
+    """Refuses a job's call that would be skipped because a call with other arguments has run."""
     is_different = False
     with suppress(Exception):  # Some values can't be compared, such as NumPy's arrays.
         is_different = values != first
     if not is_different:
         return
     message = (
-        f"job {name!r}: calls with different arguments share one turn, as the braces have none of "
-        f"the parameters {list(values)}; name one. {_LITERAL_ADVICE}"
+        f"job {name!r}: calls with different arguments count as one job, as the braces have none "
+        f"of the parameters {list(values)}; name one. {_LITERAL_ADVICE}"
     )
     if not _LEADING_TAG.match(name) or len(_fields_of(name)) > 1:
         raise InvalidArgumentError(message, lock=name)

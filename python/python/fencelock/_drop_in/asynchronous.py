@@ -55,7 +55,7 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
             if self._wrapped_method():
                 await self._run_check(self._check_place(place, client))
             elif place.needs_check(client):
-                await self._check_in_turn(place, client)
+                await self._check_serially(place, client)
         try:
             lease = await self._new_lock(client, key, expiry, token, sleep)._acquire(limit, None)
             if place is not None and lease.waited:
@@ -149,15 +149,18 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
         except FencelockError as error:
             raise await self._failure(error) from error
 
-    async def _check_in_turn(self, place: Place[Client], client: Client) -> None:
+    async def _check_serially(self, place: Place[Client], client: Client) -> None:
         """Checks a place after the checks of other tasks.
 
-        Simultaneous calls would make the pool open connections, which lack a selected database.
+        Simultaneous checks would make the pool open new connections. Those have not run the
+        program's `SELECT`, so their checks would pass.
         """
-        loop, turns = asyncio._get_running_loop(), place.turns
-        if turns[0] is not loop:
-            turns = place.turns = loop, asyncio.Lock()
-        async with nullcontext() if loop is None else turns[1]:
+        loop = asyncio._get_running_loop()
+        mutex_loop, mutex = place.check_mutex
+        if mutex_loop is not loop:
+            mutex = asyncio.Lock()
+            place.check_mutex = loop, mutex
+        async with nullcontext() if loop is None else mutex:
             await self._run_check(self._check_place(place, client))
 
     async def _confirm_or_release(self, lease: LeaseBase, client: Client) -> None:
@@ -196,7 +199,7 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
         )
         left = await self._call_engine(client._native.begin_token_action, *arguments)
         if left is None and self._may_be_elsewhere(stored):
-            await self._check_in_turn(self._find_place(), client)
+            await self._check_serially(self._find_place(), client)
         return left
 
     async def _call_engine(self, begin: Any, *args: object) -> float | None:  # noqa: ANN401

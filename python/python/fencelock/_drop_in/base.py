@@ -37,7 +37,7 @@ RENEWED_TTL: Final = 30.0
 CHECK, RELEASE, SET, ADD, REPLACE = 0, 1, 2, 3, 6
 
 _MAX_SLEEP: Final = 3600.0
-"""The longest `sleep` in seconds that the engine is given. Its heartbeats come sooner anyway."""
+"""The cap on `sleep`, in seconds. The engine polls more often than this in any case."""
 
 _TOKEN_PREFIX: Final = b"fl1-"
 """The prefix of the owner tokens that the engine generates."""
@@ -85,7 +85,10 @@ class DropInBase(Generic[ClientT]):
     _client_class: type[ClientT]
     _pool: object = None
     _pool_place: Place[ClientT] | None = None
-    """The place of `_pool`, if the library's client is unwrapped and had that pool at the start."""
+    """The place of `_pool`, which was the client's pool when this lock was created.
+
+    None if the library's client is wrapped, or its pool had no place yet.
+    """
 
     name: Any
     """The lock's key."""
@@ -161,7 +164,7 @@ class DropInBase(Generic[ClientT]):
         return self._explicit_client or self._find_place().client
 
     def _former_client(self, token: bytes, current: ClientT) -> ClientT | None:
-        """Returns the client that took a lock, if the library's client has moved since."""
+        """Returns the client that took a lock, if `current` uses another store; otherwise None."""
         holding = self._find_holding(token)
         taker: Any = None if holding is None else holding.client
         return None if taker is None or taker._store == current._store else taker
@@ -194,7 +197,7 @@ class DropInBase(Generic[ClientT]):
             )
 
     def _has_standard_scripts(self) -> bool:
-        """Whether the texts are the library's, and its `Lock` has registered them."""
+        """Whether this lock has the library's own Lua scripts, and those are registered already."""
         library_class = self._library_class()
         return _read_texts(self) == _read_texts(library_class) and None not in _read_scripts(
             library_class
@@ -380,14 +383,14 @@ class DropInBase(Generic[ClientT]):
         return find_replaced_command(theirs, *names)
 
     def _can_call_client(self) -> bool:
-        """Whether this lock gets replies from the library's client, if that is not wrapped."""
+        """Whether this lock can call the library's client, behind any wrapper, and get a reply."""
         return can_call(client_behind(self._library_client), is_async=self._client_class._is_async)
 
     def _check_place(self, place: Place[ClientT], client: ClientT) -> Check[None]:
         """Raises unless `client` sees the keys of the library's client."""
         method = self._wrapped_method()
         if method is None and not place.needs_check(client):
-            # Another task's check has ended while this one waited for its turn.
+            # Another task has checked the place while this one waited for `check_mutex`.
             return
         if method is None and not self._can_call_client():
             is_same = not place.is_in_doubt
@@ -438,7 +441,7 @@ class DropInBase(Generic[ClientT]):
         token: object,
         sleep: object,
     ) -> Any:  # noqa: ANN401
-        """Returns a lock of `client` with this drop-in's expiry, token and pace."""
+        """Returns a lock of `client` with this drop-in's expiry, token and polling interval."""
         chosen = None if token is None else self._to_bytes(token)
         pace = self._poll_interval(sleep)
         lock: LockBase[Any]

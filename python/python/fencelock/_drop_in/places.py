@@ -1,8 +1,8 @@
-"""Keeps the place of a Redis client's locks: the server and the database that its settings name.
+"""Tracks the *place* of a Redis client: the server and the database that its settings name.
 
-`select()`, a patched library or a wrapper can lead the client elsewhere. Old and migrated processes
-would then hold a lock together. So a probe precedes the first acquire, and a client that has other
-keys is refused.
+`select()`, a patched library or a wrapper can make the client write its keys elsewhere. A process
+with the library's own lock and one with the drop-in could then both hold a lock. So the client
+writes a probe key before the first acquire, and is refused if fencelock can't see that key.
 
 A selected database belongs to one connection, which a fork, a timeout or the pool may replace at
 any time. So after a `SELECT`, a client is checked at each acquire.
@@ -28,8 +28,10 @@ class Place(Generic[ClientT]):
     """Where the drop-ins lock for one pool, cluster or single connection.
 
     Attributes:
-        is_in_doubt: Whether the program has sent `SELECT`, or a check has failed.
-        turns: The event loop and its lock, under which tasks check one after the other.
+        is_in_doubt: Whether each acquire needs a check, as the program has sent `SELECT`, or a
+            check has failed.
+        check_mutex: An event loop, and the `asyncio.Lock` that lets only one of its tasks check
+            this place at a time.
         watched_callbacks: The response callbacks of the Redis client that was last seen.
     """
 
@@ -41,7 +43,7 @@ class Place(Generic[ClientT]):
         self._client = ref(self._share(self._server))
         self._checked: object = None
         self.is_in_doubt = False
-        self.turns: tuple[object, Any] = (None, None)
+        self.check_mutex: tuple[object, Any] = (None, None)
         self.watched_callbacks: object = None
 
     def _share(self, server: Server) -> ClientT:
@@ -51,7 +53,8 @@ class Place(Generic[ClientT]):
     def client(self) -> ClientT:
         """The shared client that takes the locks.
 
-        The place doesn't keep it open, as a closed pool stays until a full garbage collection.
+        The reference is weak, as the place of a closed pool lasts until a full garbage collection,
+        and would keep the client connected until then.
         """
         if (client := self._client()) is None:
             client = self._share(self._server)
@@ -68,7 +71,10 @@ class Place(Generic[ClientT]):
             self._summary = summary
 
     def _subject(self, client: ClientT) -> object:
-        """Returns what a check holds for: a store, and the methods that a program may patch."""
+        """Returns what must stay equal for a passed check to count: the store, and two methods.
+
+        A program may patch those methods of the Redis client so that they change its keys.
+        """
         kind = self._their_class
         return client._store, getattr(kind, "set", None), getattr(kind, "execute_command", None)
 
@@ -79,8 +85,8 @@ class Place(Generic[ClientT]):
     def check(self, theirs: object, client: ClientT, name: str, *, is_wrapped: bool) -> Check[bool]:
         """Returns whether `client` may take the Redis client's locks.
 
-        A Redis client that can't be checked passes, unless it is in doubt. The check of a wrapper
-        holds for one acquire, as its prefix may depend on the request.
+        A Redis client that can't be checked passes, unless `is_in_doubt` is set. A wrapped client
+        is checked at each acquire, as the prefix that it adds may depend on the request.
         """
         subject = self._subject(client)
         keys = yield from compare_keys(theirs, client, name)
@@ -91,7 +97,8 @@ class Place(Generic[ClientT]):
             is_same = not self.is_in_doubt if answer is None else answer
         if not is_wrapped:
             if not is_same:
-                # Another connection of the pool may pass the next check.
+                # Check every acquire from now on, as one that passes may have used another
+                # connection of the pool.
                 self.is_in_doubt = True
             elif keys is not Keys.UNPROVEN:
                 self._checked = subject
@@ -105,7 +112,7 @@ _places: WeakKeyDictionary[object, _Places] = WeakKeyDictionary()
 
 
 class _SelectCallback:
-    """Stands in for a client's callback for the reply to `SELECT`, which no setting records."""
+    """Notices a `SELECT`, which changes no setting, by wrapping the callback for its reply."""
 
     __slots__ = ("_original", "_places")
 
@@ -120,7 +127,7 @@ class _SelectCallback:
         return reply if self._original is None else self._original(reply, **options)
 
     def __deepcopy__(self, memo: object) -> _SelectCallback:
-        """Is not copied, like the function that it stands in for."""
+        """Returns this object, as `deepcopy` would return the function that it replaces."""
         return self
 
 
@@ -131,7 +138,10 @@ def _note_selection(places: _Places) -> None:
 
 @functools.cache
 def _watch_select(home: Any) -> None:  # noqa: ANN401
-    """Wraps the library's `select`, as a pool doesn't know the clients that share it."""
+    """Makes the library's `select` put the places of its client and pool in doubt.
+
+    This wraps the class's method, as a pool doesn't know the clients that share it.
+    """
     original = home.select
 
     @functools.wraps(original)
@@ -146,7 +156,10 @@ def _watch_select(home: Any) -> None:  # noqa: ANN401
 
 
 def known_of_pool(client_class: type[ClientT], theirs: Any) -> Place[ClientT] | None:  # noqa: ANN401
-    """Returns the place that the pool of an unwrapped client has already, if it uses that pool."""
+    """Returns the place of an unwrapped client if its pool has one already; otherwise None.
+
+    A client that has a connection of its own does not use the place of its pool.
+    """
     fields = theirs.__dict__
     pool = fields.get("connection_pool")
     if pool is None or fields.get("connection") or fields.get("single_connection_client"):
@@ -173,7 +186,8 @@ def find(client_class: type[ClientT], theirs: Any) -> Place[ClientT]:  # noqa: A
     """
     if unwrapped_library(theirs) is None:
         theirs = client_behind(theirs)
-    # The pool is read, as `connect` refuses a client with its own `execute_command`.
+    # Read the settings from the pool, as `connect` refuses a client that overrides
+    # `execute_command`.
     source, fields = getattr(theirs, "connection_pool", theirs), getattr(theirs, "__dict__", {})
     owner = source if fields.get("connection") is None else theirs
     try:

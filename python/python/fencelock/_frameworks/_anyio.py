@@ -23,7 +23,7 @@ _VARIABLES: Final[tuple[ContextVar[Any], ...]] = (
     _holds.holders,
     _callers.used_in_context,
 )
-"""What a step passes back to its task."""
+"""The context variables that are copied from the pool's thread back to the awaiting task."""
 
 _original: Final[Any] = to_thread.run_sync
 

@@ -53,7 +53,7 @@ class _DjangoTransaction(Transaction):
         self.jobs_before_savepoint: dict[str, int] = {}
 
     def counts(self) -> bool:
-        """Whether this process may commit the transaction. That of a test never commits."""
+        """Whether this process may commit the transaction. A `TestCase`'s is never committed."""
         blocks = self._connection.atomic_blocks
         return (
             not self.has_ended
@@ -118,7 +118,8 @@ def _end(connection: Any, *, has_committed: bool) -> None:
     try:
         transaction.end(has_committed=has_committed)
     finally:
-        # The hooks of jobs have run ahead of the program's, while their locks were held.
+        # `end` has marked the jobs as done while their locks were held, so Django must not run
+        # their `on_commit` hooks again.
         hooks = connection.run_on_commit
         hooks[:] = [entry for entry in hooks if type(entry[1]) is not PendingJob]
 

@@ -45,7 +45,7 @@ class AlchemyTransaction(Transaction):
     """The outermost transaction of a connection. A subclass stands for that of a session.
 
     Attributes:
-        has_write: Whether the transaction counts.
+        has_write: Whether the transaction has written, and so keeps the leases released inside it.
         sessions: The transactions of the sessions that have joined this connection's transaction.
         joined: The transactions of the program's own connections that this session has joined,
             which may outlast it.
@@ -124,12 +124,12 @@ class AlchemyTransaction(Transaction):
     def check(self, wait: Wait = _greenlets.call) -> None:
         if self.foreign_lock is not None:
             raise _foreign_lock_error(self.foreign_lock)
-        # A borrower that commits the transaction works in it.
+        # Committing counts as a use, which proves that a borrower works in this transaction.
         _holds.note_use(self)
         super().check(wait)
 
     def open_savepoints(self) -> Iterator[object]:
-        """Yields what `drop_jobs` would get for each open savepoint."""
+        """Yields the value by which `drop_jobs` identifies each open savepoint."""
         root = self.root()
         savepoint = None if root is None else root.connection.get_nested_transaction()
         while savepoint is not None:

@@ -211,7 +211,7 @@ def _note_threads() -> None:
 
 
 def _adopt_open_transactions() -> None:
-    """Serves a program that imports fencelock inside a transaction, whose writes nobody saw."""
+    """Registers the transactions that were open before the hooks, which missed their writes."""
     for session in list(_sessions.values()):
         if (root := session.get_transaction()) and (transaction := _transaction_of(session)):
             note_use(transaction)

@@ -24,8 +24,9 @@ has_shut_down = False
 def keep_for_leases(client: ClientBase) -> None:
     """Revives a collected client that has leases, whose renewals need its credentials.
 
-    The program may have kept neither, as in `if connect().lock(name).try_acquire():`. The exit
-    of a `multiprocessing` worker also releases only the leases of live clients.
+    The program may have kept neither the client nor the lease, as in `if
+    connect().lock(name).try_acquire():`. The client must also stay alive because the exit of a
+    `multiprocessing` worker releases only the leases of live clients.
     """
     if not client._native.has_leases():
         return
@@ -33,7 +34,7 @@ def keep_for_leases(client: ClientBase) -> None:
         [kept for kept in _kept_clients.copy() if not kept._native.has_leases()]
     )
     _kept_clients.add(client)
-    # The collector of cycles has cleared the weak references already.
+    # The garbage collector has cleared the weak references to the client, so register it again.
     live_clients.add(client)
     if client._credentials is not None:
         client._credentials.register()

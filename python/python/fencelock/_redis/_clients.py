@@ -347,7 +347,8 @@ def _has_tls(settings: Settings) -> bool:
 def _tcp_server(kind: str, rest: str, settings: Settings, given: TlsParts) -> Server:
     rest = _allow_unused_password(rest, settings)
     if _has_tls(settings):
-        # A name that the program gives to fencelock is meant to be checked.
+        # If the program has given `tls_server_name`, check that name, whatever the Redis client
+        # does.
         if not _checks_hostname(settings) and given[3] is None:
             rest = _add_parameter(rest, "tls_check_hostname=false")
         tls = _merge_tls(settings, given)

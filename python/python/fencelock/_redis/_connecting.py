@@ -1,4 +1,4 @@
-"""Refuses a Redis client in place of a URL, if it has other keys than its settings say."""
+"""Refuses a Redis client given to `connect` if it writes to another database or key prefix."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _checked_pools: WeakSet[object] = WeakSet()
 
 
 def check_keys(given: object, ours: ClientBase) -> Check[None]:
-    """Checks what `connect` was given against the client that it has connected.
+    """Checks that the Redis client `given` sees the same keys as `ours`. A URL always passes.
 
     Raises:
         InvalidArgumentError: The keys differ.
@@ -44,7 +44,8 @@ def check_keys(given: object, ours: ClientBase) -> Check[None]:
     if not library_of(given) or not can_call(given, is_async=ours._is_async):
         return check_open_client(given)
     prefix, keys = ours._store[1], Keys.UNPROVEN
-    # `connect` also serves a full server, and a client whose login the options replace.
+    # A failed probe must not fail `connect`: the server may be out of memory, or the Redis client
+    # may lack the login that the options of `connect` give.
     with suppress(Exception):
         keys = yield from compare_keys(given, ours, "connect", prefix)
         if keys is Keys.DIFFERENT and prefix:
@@ -72,7 +73,7 @@ def check_open_client(given: object) -> None:
 
 
 def check_lazily(given: object, ours: ClientBase) -> None:
-    """Checks what a lazy `connect` was given as far as it can now, and again at the first acquire.
+    """Checks a lazy `connect`'s Redis client now if it is connected, and at the first acquire.
 
     Raises:
         FencelockError: The same errors as `check_keys`.
@@ -85,8 +86,8 @@ def check_lazily(given: object, ours: ClientBase) -> None:
 class LazyCheck:
     """Checks the database of a lazy `connect`'s Redis client, at the first acquire.
 
-    Only one of the pool's connections has selected the database, and a second question might get
-    another one. So concurrent acquires wait for one answer, and a refusal is final.
+    `SELECT` affects only one of the pool's connections, and a second check might use another one,
+    and pass. So concurrent acquires share one check, and a refusal is final.
     """
 
     def __init__(self, given: object) -> None:
@@ -97,7 +98,7 @@ class LazyCheck:
         self._tasks: dict[asyncio.AbstractEventLoop, asyncio.Lock] = {}
 
     def run(self, ours: ClientBase) -> None:
-        """Runs the check on this thread, unless it has an answer.
+        """Runs the check on this thread, unless it has passed or failed before.
 
         Raises:
             FencelockError: The same errors as `check_keys`.
@@ -110,7 +111,7 @@ class LazyCheck:
     ) -> None:
         """Like `run`, in an event loop. `run_operation` awaits an operation of the engine."""
         if not can_call(_as_client(self._given), is_async=True) or trio_task() is not None:
-            # Only the clients of asyncio have a call to await.
+            # Only an asynchronous Redis client can be awaited, and only in asyncio.
             return self.run(ours)
         import asyncio
 
@@ -135,7 +136,7 @@ class LazyCheck:
 
 
 def check_pool_once(given: object) -> None:
-    """Like `check_open_client`, for objects that a program may create for each request."""
+    """Like `check_open_client`, but once for each pool, as a caller may run for each request."""
     if library_of(given) and (pool := source_of(given)) not in _checked_pools:
         check_open_client(given)
         if open_connections(pool):
@@ -153,7 +154,7 @@ def _as_client(given: object) -> object:
 
 
 def _check_database(given: object) -> Check[None]:
-    # A selected database ends with its connection.
+    # `SELECT` lasts only as long as its connection, so without one there is nothing to check.
     if not open_connections(given):
         return
     try:

@@ -1,6 +1,7 @@
 """Refuses fencelock's own URL parameters in a Redis client that was made from such a URL.
 
-They are not followed: the library's own locks ignore them, and would then not be excluded.
+fencelock can't apply them: the library's own locks ignore them, so the two kinds of lock would no
+longer exclude each other.
 """
 
 from __future__ import annotations
@@ -41,7 +42,9 @@ def _find(client: object, wanted: set[str]) -> list[str]:
 
 
 def refuse_parameters(client: object, *, has_prefix: bool = False) -> None:
-    """Refuses a parameter that would have no effect. An option for the prefix replaces the URL's.
+    """Refuses a parameter that would have no effect.
+
+    With `has_prefix`, the program has given the prefix as an option, so the URL may have one, too.
 
     Raises:
         InvalidArgumentError: The client has such a parameter.

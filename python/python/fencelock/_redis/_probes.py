@@ -72,7 +72,10 @@ Check: TypeAlias = Generator[Call | Search, object, T]
 
 
 def can_call(client: object, *, is_async: bool) -> bool:
-    """Whether a caller of this kind gets replies from the client. A pipeline only collects."""
+    """Whether a blocking or asynchronous caller can get replies from this client.
+
+    A pipeline gives none, as it only collects commands.
+    """
     client_class: type = client.__class__
     kind = kind_of(client_class)
     return kind.is_async == is_async and not kind.is_pipeline and hasattr(client, "set")
@@ -84,7 +87,7 @@ def has_class(error: Exception, name: str) -> bool:
 
 
 def compare_keys(theirs: object, ours: ClientBase, name: str, prefix: str = "") -> Check[Keys]:
-    """Has the Redis client write a probe beside a lock's key, and the engine look for it.
+    """Lets the Redis client write a probe key, and checks whether the engine can see that key.
 
     A read through the Redis client would prove nothing, as it may go to a replica that lags.
 

@@ -22,7 +22,7 @@ class HeldSet:
         by_lock: The leases of each lock, once the set has a scope.
         callbacks: The `on_lost` callbacks. They live here, as they may refer to the leases.
         has_ended: Whether the release of the whole set has begun.
-        was_kept: Whether that release has left leases to a transaction.
+        was_kept: Whether the set's release has left some leases to a transaction, which keeps them.
     """
 
     __slots__ = (
@@ -44,17 +44,17 @@ class HeldSet:
         self._native = _native.LeaseSet([lease._native for lease in self.leases])
 
     def _is_in_use(self) -> bool:
-        """Whether a scope of this set may still be open. After a loss, it holds the other locks."""
+        """Whether a scope of this set may still be open. A lost lease does not end the scope."""
         return not self.has_ended
 
     def _leases_of(self, key: LockKey | None) -> Sequence[LeaseBase]:
-        """Returns what a scope of this set holds, of one lock or of all."""
+        """Returns the set's leases of the lock `key`, or all for None. A released set has none."""
         if self.has_ended:
             return ()
         return self.leases if key is None else self.by_lock.get(key, ())
 
     def note_end(self) -> None:
-        """Records that the release begins. Until their callbacks have run, the set stays alive."""
+        """Records that the release begins, and keeps the set alive until its callbacks have run."""
         self.has_ended = True
         for notice in self.callbacks.copy():
             notice.kept_set = self

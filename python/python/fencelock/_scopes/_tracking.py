@@ -64,7 +64,7 @@ def begin_scope(lease: LeaseBase, caller_id: CallerId) -> None:
 
 
 def begin_set_scope(held: HeldSet, caller_id: CallerId) -> None:
-    """Like `begin_scope`, for a set. It gets one entry, so its size slows down no other call."""
+    """Like `begin_scope`, for a set. The whole set is one scope, which keeps lookups short."""
     thread, task, _ = caller_id
     by_lock: dict[LockKey, list[LeaseBase]] = {}
     for lease in held.leases:

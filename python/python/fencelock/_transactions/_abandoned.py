@@ -28,7 +28,7 @@ def watch(transaction: object) -> None:
     if _started_generation != _native.fork_generation():
         _started_generation = _native.fork_generation()
         _looks.clear()
-        # If the system has no thread to spare, Python's own collections remain.
+        # If no thread can be started, rely on Python's automatic garbage collection.
         with suppress(RuntimeError):
             _greenlets.start_daemon(_collect_for_old_transactions, "fencelock-transactions")
     _looks.setdefault(id(transaction), [0])

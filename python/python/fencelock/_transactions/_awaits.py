@@ -50,14 +50,15 @@ def _find_woken(future: Any) -> Iterator[Any]:
         function = callback.func if isinstance(callback, partial) else callback
         if not (getattr(function, "__module__", None) or "").startswith("asyncio."):
             continue
-        # A `TaskGroup` has this future while its block waits for its tasks. The callbacks of
-        # `gather`, `wait` and `wait_for` have theirs as an argument or in their closure.
+        # Find the future that this callback completes. A `TaskGroup` keeps it in
+        # `_on_completed_fut`. `gather`, `wait` and `wait_for` pass it as an argument or in a
+        # closure.
         values = [getattr(owner, "_on_completed_fut", None), *getattr(callback, "args", ())]
         for cell in getattr(function, "__closure__", None) or ():
             with suppress(ValueError):
                 values.append(cell.cell_contents)
         for value in values:
-            # A task goes on only by its own callback, which the first case above finds.
+            # Skip tasks: only a task's own wake-up callback resumes it, which is handled above.
             if sys.modules["asyncio"].isfuture(value) and not hasattr(value, "get_coro"):
                 if value is not future and not value.done():
                     yield value

@@ -1,7 +1,7 @@
 """Identifies the callers that use SQLAlchemy, and relates them to the creator of a session.
 
-A session may be used by others than its creator. A thread may have no context of the creator, so
-the session itself leads back. A call in a thread pool also leads back to its submitter.
+Other threads may use a session without inheriting its creator's context, so the session records its
+creator. Likewise, a call in a thread pool records its submitter.
 """
 
 from __future__ import annotations
@@ -41,7 +41,10 @@ def act_for(identity: Identity) -> None:
 
 
 def find_task(identity: Identity | None = None) -> Any:  # noqa: ANN401
-    """Returns a caller's task of asyncio, or None. trio's have no `done`, as each is awaited."""
+    """Returns a caller's task of asyncio; None for a thread or a task of trio.
+
+    trio always awaits its tasks, so they need no check of whether they have ended.
+    """
     weak = (identity or identify_caller())[2]
     task = None if weak is None else weak()
     return task if hasattr(task, "done") else None
@@ -62,7 +65,7 @@ class Caller:
         self.created: WeakKeyDictionary[Transaction, None] = WeakKeyDictionary()
 
     def done(self) -> bool:
-        """Returns False, as the record of a thread is dropped with that thread's context."""
+        """Returns False, like a running task: this record ends with its thread's context."""
         return False
 
 
@@ -103,7 +106,10 @@ class _PoolThread(threading.local):
 
 
 pool_thread = _PoolThread()
-"""The call that this thread runs. A context variable would not do, as `to_thread` replaces all."""
+"""The `PoolCall` that this thread runs.
+
+It is no context variable, as `asyncio.to_thread` runs its function in another context.
+"""
 
 latest: ContextVar[Caller | None] = ContextVar("fencelock.caller", default=None)
 """The record of the caller, or else that of a caller whose context it has inherited."""

@@ -36,11 +36,11 @@ _clock: Final = count(1)
 
 
 class _Holder:
-    """A thread or task with leases. It numbers its acquires, so no statement visits each lease.
+    """A thread or task with leases. Its acquires are numbered, so that SQL needs no scan of leases.
 
     Attributes:
-        used: For each transaction, the number of the last acquire that its users were started
-            after.
+        used: For each transaction, the number of the latest acquire under which it was used. A
+            child counts as under the acquires that came before its start.
         tasks: For each transaction, the child tasks of asyncio that have used it, and the pool's
             call that has created its session.
         loans: The names of the lent leases that are in use, by their owners and their numbers.
@@ -83,7 +83,7 @@ def _enter(holder: _Holder, number: int, around: list[Request]) -> None:
 
 
 class Hold:
-    """The time from an acquire to its release. A `_Holder` lives as long as one of its holds.
+    """One *hold*: the span from an acquire to its release. It keeps its `_Holder` alive.
 
     Attributes:
         owners: The transactions that have worked under the lease before, if it is lent.
@@ -164,7 +164,8 @@ def note_use(transaction: Transaction) -> None:
             holder.used[transaction] = number
         if holder.caller == identify_caller():
             continue
-        # A thread can't be cancelled, so one that runs on with the holder's session still counts.
+        # Record the children whose use counts only once they have ended. A thread that uses the
+        # holder's session is not among them: it can't be cancelled, so its use always counts.
         child = find_task() or (pool_thread.call if transaction.creator is find_own() else None)
         if child is not None:
             holder.tasks.setdefault(transaction, WeakSet()).add(child)

@@ -1,8 +1,11 @@
-"""Where frameworks and locks meet. The engine's `Transaction` has the rules.
+"""Keeps released leases for transactions, and lends them. The engine's `Transaction` decides.
 
-A framework adds a function to `finders`, and calls `Transaction.check` before a commit and
-`Transaction.end` after a commit or rollback. Locks call the functions of this module, but only if
-`finders` is not empty.
+Each hook in `_frameworks` adds a function to `finders`, and calls `Transaction.check` before a
+commit and `Transaction.end` after a commit or rollback. Locks call the functions of this module,
+but only if `finders` is not empty.
+
+A transaction *counts* if it keeps the leases that are released inside it; each hook says when it
+does. To *lend* a kept lease is to return it from a later acquire in the same transaction.
 """
 
 from __future__ import annotations
@@ -89,9 +92,9 @@ class Transaction:
         creator: With SQLAlchemy, the caller that has created the session or connection.
         has_failed: Whether the database will turn the commit into a rollback, without an error.
         is_committing: Whether the check before the commit has begun.
-        unproven_loans: The leases that callers have borrowed without having used this transaction,
-            by the ids of their native leases, each with its name and, once that has begun, its
-            hold. The commit fails unless the borrower uses the transaction in that hold.
+        unproven_loans: The leases lent to callers that have not yet used this transaction. It maps
+            the id of each native lease to the name of its lock, and its hold once that has begun.
+            The commit fails unless the borrower uses the transaction during that hold.
         misused_lock: The name of such a lease, if its hold has ended without that use, or if its
             borrower has read the same database in another transaction.
         last_use: With SQLAlchemy, the `_holds._clock` of its last use by any caller.
@@ -173,14 +176,18 @@ class Transaction:
             self.closes.pop().note_end(wait)
 
     def __del__(self, forget: Callable[[object], None] = _abandoned.forget) -> None:
-        # `forget` is a default value, as the interpreter's exit may have cleared the modules.
+        # `forget` is bound as a default argument, as the interpreter's exit may have cleared this
+        # module's globals.
         forget(self)
         del self.native
         self._run_closes(None)
 
 
 def _release(leases: list[LeaseBase], wait: Wait) -> None:
-    """Releases the leases of an ended transaction. The commit decides, so this raises no error."""
+    """Releases the leases of an ended transaction.
+
+    This raises no error, as the caller would take it for a failure of the commit.
+    """
     if not leases:
         return
     held = HeldSet(leases)
@@ -206,7 +213,7 @@ def _join_used(lease: LeaseBase) -> list[Transaction]:
         return []
     used = [*hold.find_used(), *_callers.find_in_threads()]
     if (call := _callers.pool_thread.call) is not None and call is not hold.call:
-        # The call releases a lease that it has not acquired, and so does that for its submitter.
+        # This pool call did not acquire the lease, so it releases it on behalf of its submitter.
         used += call.find_submitters_transactions()
     joined = [transaction for one in used for transaction in one.join()]
     # The caller may only have inherited these, so it must not become their user.
@@ -244,7 +251,7 @@ def _natives(transactions: list[Transaction]) -> list[_native.Transaction]:
 
 
 def keep(lease: LeaseBase, transactions: list[Transaction] | None = None) -> bool:
-    """Takes the place of a release. Returns whether the lease stays held for a transaction.
+    """Runs before each release. Returns True if a transaction keeps the lease instead.
 
     Raises:
         NotHeldError: The lease is kept, and the program has released it before.
@@ -311,7 +318,7 @@ def lend(transactions: list[Transaction], lock: LockBase[LeaseT]) -> LeaseT | No
         LockLostError: The kept lease has ended.
     """
     if lock._others:
-        # The set has asked for each of its locks, by `lending`.
+        # `lock` stands for a set, whose members `lending` has already tried to borrow.
         return None
     if not (transactions or _lenders.find_keepers(lock._key)):
         return None
@@ -412,7 +419,10 @@ def give_back(lent: Iterable[LeaseBase]) -> None:
 def waiting(
     transactions: list[Transaction], lock: LockBase[Any], limit: float | None
 ) -> Iterator[float | None]:
-    """Surrounds a wait: gives its timeout inside transactions, and explains that when it ends."""
+    """Yields the timeout for a wait, which has a default inside transactions.
+
+    If the wait times out, this adds advice about the transactions to the error.
+    """
     if limit is None and transactions:
         locks = (one for one in (lock, *lock._others) if one._options.until_commit)
         limit = next(filter(None, (one._native.timeout_in_transaction for one in locks)), None)

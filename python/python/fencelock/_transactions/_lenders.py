@@ -29,7 +29,8 @@ _WRAPPER_DEPTH: Final = 4
 _heirs: WeakKeyDictionary[Transaction, dict[LockKey, list[ref[Any]]]] = WeakKeyDictionary()
 """For each kept lock, the caller that has released it, followed by those who awaited that one.
 
-The first of them that has not ended is the lock's heir: the transaction goes on when it does.
+The first of them that has not ended is the lock's *heir*: the caller that continues the work of the
+transaction.
 """
 
 _offered_at_end: WeakKeyDictionary[Any, WeakKeyDictionary[Transaction, set[LockKey]]] = (
@@ -95,7 +96,7 @@ def _unwrap(values: Iterable[object], depth: int = _WRAPPER_DEPTH) -> Iterator[o
 
 
 class Borrower:
-    """The caller of an acquire. The event loop can ask for it while it waits."""
+    """Records who calls an acquire, so that the event loop can borrow for it while it waits."""
 
     def __init__(self) -> None:
         self._task = _callers.find_task()
@@ -132,6 +133,7 @@ class Borrower:
         if self._task is None:
             return heir is self._record
         if heir is callers[0] and heir is not self._task:
-            # As in every framework, the last holder's own children are outside its transaction.
+            # A task that the last holder has started is outside its transaction, unless `wait_for`
+            # has made that task to run the holder's own call.
             return _awaits.is_in_wait_for(self._task, heir)
         return heir in _awaits.find_chain(self._task)

@@ -1,7 +1,7 @@
 """Ends a task's wait for a lock as soon as its own transaction can lend it.
 
-Of two tasks that acquire one lock in one transaction, the second waits at the server. The first
-one's release never gets there.
+If two tasks acquire one lock in one transaction, the second waits at the server. The first one's
+release never reaches the server, as the transaction keeps the lease.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _RETRY_INTERVAL: Final = 0.25
-"""The seconds between two tries to borrow. No event tells that a task is awaited now."""
+"""The seconds between two tries to borrow. asyncio has no event for a task becoming awaited."""
 
 _Waits: TypeAlias = dict[ref[Callable[[], bool]], None]
 """For each wait, in order, the function that tries to borrow the lease for it.

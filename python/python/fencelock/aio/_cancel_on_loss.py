@@ -73,7 +73,7 @@ class CancelOnLoss:
         return False
 
     def set_result(self, reason: str) -> None:
-        """Handles the engine's report that the lease is lost, or that the set has news."""
+        """Handles the engine's report that the lease is lost, or that a set's watch has changed."""
         if self._set_watch is None or self._receivers is None:
             self.cancel_block(reason)
             return

@@ -450,7 +450,7 @@ class Client(ClientBase):
         max_hold: Duration | None = None,
         until_commit: bool = True,
     ) -> Coroutine[Any, Any, bool] | AsyncDecorator:
-        """Runs a periodic job if it is this host's turn. Without `job`, returns a decorator.
+        """Runs a periodic job on one host in each period. Without `job`, returns a decorator.
 
         Await the result, which says whether the job ran here. The arguments and errors are those of
         `fencelock.Client.every`, except that the job may be a coroutine function. A lost lease

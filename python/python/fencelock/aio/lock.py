@@ -129,7 +129,8 @@ class Lock(LockBase[Lease]):
         Args:
             timeout: The longest wait in seconds, also through outages; 0 makes one attempt. By
                 default, only an outage of the server ends the wait, after 30 s. Inside a database
-                transaction, or while one of this process keeps the lock, the default is 20 s.
+                transaction, or while a transaction of this process keeps the lock, the default is
+                20 s.
             refused: Unsupported arguments of redis-py's `acquire`. The error says what to write
                 instead.
 

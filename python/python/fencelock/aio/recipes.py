@@ -82,8 +82,8 @@ class Leases(LeasesBase[Lease]):
     def on_lost(self, callback: Callable[[Lease], object]) -> None:
         """Calls `callback(lease)` for each lease that is lost, in the order of the losses.
 
-        The callback runs as that of `Lease.on_lost` does, and soon for the losses so far. It never
-        runs for a loss after the release, or once this object is garbage-collected.
+        The callback runs like one of `Lease.on_lost`, and is also called for earlier losses. It
+        never runs for a loss after the release, or once this object is garbage-collected.
 
         Raises:
             InvalidArgumentError: The callback can't be called, or is a coroutine function.
@@ -106,7 +106,7 @@ class Leases(LeasesBase[Lease]):
         try:
             self.check()
         except LockLostError as loss:
-            # No block begins, so no end of a block would release the intact leases.
+            # `with` calls no exit method after a failed entry, so release the other leases here.
             await self._leave(loss, cancelled_by_loss=False)
             raise
         task = current_task()
@@ -339,7 +339,7 @@ async def run_once(lock: Lock, job: Job, timeout: Duration | None) -> bool:
 
 
 async def run_if_due(lock: Lock, job: Job) -> bool:
-    """Runs a periodic job if it is this caller's turn. Returns whether the job ran here."""
+    """Runs a periodic job if it is due and its lock is free. Returns whether it ran here."""
     check_callback(job, "the job", allow="a coroutine function")
     lease = await lock.try_acquire()
     if lease is None:

@@ -359,7 +359,7 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         return lock.acquire(self.lock_timeout)
 
     def _acquire_or_requeue(self, lock: Lock, copies: Copies) -> Lease | None:
-        # A wait outlasts a short outage.
+        # With "wait", ignore an outage here, as the `acquire` below waits through a short one.
         with suppress(*[UnavailableError] if self.when_locked == "wait" else []):
             if (lease := lock.try_acquire()) is not None:
                 return lease
@@ -377,7 +377,8 @@ class LockedTask(celery.Task):  # type: ignore[misc]
             self._log_skip(lock, "its lock is taken")
             return None
         retry = self._requeue(copies, None)
-        # The state of a copy's retry would replace that of its original, which has the same id.
+        # A copy raises `Ignore`, as `Retry` would overwrite the stored state of its original, which
+        # has the same task id.
         raise Ignore if originals else retry
 
     def _is_duplicate(self, lock: Lock, holders: Sequence[Holder]) -> bool:

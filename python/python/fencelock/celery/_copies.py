@@ -68,7 +68,7 @@ class Copies:
         return any(self._exists("succeeded", fence) for fence in self._fences)
 
     def record_success(self, lease: Lease) -> None:
-        """Tells the copies that this run has blocked, and those that have waited with it."""
+        """Records this run's success for the copies that it has blocked, or that waited with it."""
         with self._logging_failure():
             if self._exists("copied", lease.fence):
                 self._write("succeeded", lease.fence)
@@ -76,7 +76,8 @@ class Copies:
                 self._write("succeeded", fence)
 
     def _write(self, record: _Record, fence: int) -> None:
-        # A copy's transaction is rolled back, while a success counts only with its commit.
+        # Write "copied" at once, as the copy's transaction will be rolled back. Write "succeeded"
+        # only when the run's transaction commits.
         self._client.once(
             self._job,
             f"{record}-{fence}",

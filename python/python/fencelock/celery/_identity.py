@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 from kombu.utils import json
 
 _INTEGER: Final = re.compile(r"0|-?[1-9][0-9]{0,39}")
-"""The text that `str` gives for an id. `"007"` is another id than 7."""
+"""Matches an integer as `str` writes it. `"007"` does not match, and so differs from 7."""
 
 _LABEL: Final = re.compile(r"(.*) call=([0-9a-f]{16}) retries=([0-9]+)", re.DOTALL)
 
@@ -68,7 +68,7 @@ class Run(NamedTuple):
 
     @classmethod
     def of_label(cls, label: str) -> Run:
-        """Reads a holder's label. One of another form may be a bare task id."""
+        """Parses a holder's label. A label in another format is taken as a task id."""
         match = _LABEL.fullmatch(label)
         return cls(match[1], match[2], int(match[3])) if match else cls(label, "", 0)
 
@@ -77,13 +77,19 @@ class Run(NamedTuple):
         return f"{self.task_id} call={self.call} retries={self.retries}"
 
     def is_copy_of(self, holder: Run) -> bool:
-        """Whether the holder's success would do this run's work. An earlier try leaves it open."""
+        """Whether the holder runs the same message, so that its success would do this run's work.
+
+        A holder with fewer retries does not count: it has failed, and has queued this run.
+        """
         is_same_message = (holder.task_id, holder.call) == (self.task_id, self.call)
         return bool(self.call) and is_same_message and holder.retries >= self.retries
 
 
 def _bytes_without_json(request: Any, arguments: Mapping[str, object]) -> bytes:  # noqa: ANN401
-    """Returns bytes that only equal arguments share, although not all equal ones do."""
+    """Identifies arguments that JSON can't encode.
+
+    Different arguments never give the same bytes, but equal ones may give different bytes.
+    """
     # A caller's own objects are not pickled, as that would run the query of a `QuerySet`.
     if not (request.called_directly or request.is_eager):
         try:

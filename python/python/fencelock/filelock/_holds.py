@@ -40,7 +40,7 @@ def default_client(kind: type[ClientT]) -> ClientT:
 
 
 def as_drop_in(lock: LockT, *, retries: bool) -> LockT:
-    """Makes a newly created lock a drop-in's. Without `retries`, an outage fails it at once."""
+    """Configures a new lock for a drop-in. Without `retries`, an outage fails it at once."""
     lock._native = lock._native.for_drop_in(None, None, None if retries else 0, None)
     return lock
 
