@@ -133,13 +133,14 @@ def find_python_errors(package: Path = PACKAGE) -> list[str]:
             # A stub's imports never run.
             continue
         parent = module_name(path.parent.relative_to(package.parent))
+        reads_frames = module == FRAME_READER
         for node in runtime_nodes(ast.parse(path.read_bytes())):
             if isinstance(node, ast.Import | ast.ImportFrom):
                 for imported in imported_modules(node, parent, paths):
                     imports[module].append(imported)
                     if (other := python_depth(imported)) is not None and other < depth:
                         errors.append(f"{file}:{node.lineno}: imports {imported} from above")
-            elif getattr(node, "attr", None) == "f_locals" and module != FRAME_READER:
+            elif isinstance(node, ast.Attribute) and node.attr == "f_locals" and not reads_frames:
                 errors.append(f"{file}:{node.lineno}: reads a frame's variables")
     try:
         TopologicalSorter(imports).prepare()
