@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, NoReturn, Self, TypeVar
 
 from fencelock import _native
 from fencelock._api._base import LeaseBase, LockBase, callback_ids
-from fencelock._api._sets import HeldSet, LeasesBase, LossNotice
+from fencelock._api._sets import LeasesBase
 from fencelock._api._watch import Watch
 from fencelock._arguments import _hints
 from fencelock._arguments._deferred import refuse_deferred_work, refuse_unstarted_generator
@@ -32,6 +32,7 @@ from fencelock._process._events import log_extra, logger
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes._commits import CommitGuard
 from fencelock._scopes._entries import Entries, FrameInfo
+from fencelock._scopes._held_sets import HeldSet, LossNotice
 from fencelock._scopes._tracking import begin_set_scope, check_not_nested, current_caller
 from fencelock._secrets import hiding_passwords
 from fencelock._transactions import _kept
@@ -96,7 +97,7 @@ class LocksBase(Generic[LockT]):
         return leases
 
     def _not_lent(self, lent: Mapping[int, LeaseBase]) -> list[LockT]:
-        """Returns the locks that are left to acquire, beside the leases of a transaction."""
+        """Returns the locks that are left to acquire, as no transaction has lent their leases."""
         return [lock for index, lock in enumerate(self._locks) if index not in lent]
 
     def _in_order(self, lent: Mapping[int, LeaseT], others: Iterable[LeaseT]) -> list[LeaseT]:
@@ -165,8 +166,8 @@ class Leases(LeasesBase[Lease]):
     def on_lost(self, callback: Callable[[Lease], object]) -> None:
         """Calls `callback(lease)` for each lease that is lost, in the order of the losses.
 
-        The callback runs as that of `Lease.on_lost` does, and soon for the losses so far. It never
-        runs for a loss after the release, or once this object is garbage-collected.
+        The callback runs like one of `Lease.on_lost`, and is also called for earlier losses. It
+        never runs for a loss after the release, or once this object is garbage-collected.
 
         Raises:
             InvalidArgumentError: The callback can't be called, or is a coroutine function.
@@ -186,7 +187,7 @@ class Leases(LeasesBase[Lease]):
         try:
             self.check()
         except LockLostError as loss:
-            # No block begins, so no end of a block would release the intact leases.
+            # `with` calls no exit method after a failed entry, so release the other leases here.
             exit_scope(self._release_at_scope_end, loss)
             raise
         begin_set_scope(self._set, current_caller())
