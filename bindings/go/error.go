@@ -114,7 +114,8 @@ type Error struct {
 	measuredCode int
 }
 
-// Error returns the message. An error that a test has made without one gets the text of its kind.
+// Error returns the message. If a test has built the error without a message, Error returns the text of the error's
+// kind.
 func (e *Error) Error() string {
 	switch {
 	case e.Message != "":

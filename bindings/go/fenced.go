@@ -38,9 +38,9 @@ type ScriptCall struct {
 // Fenced returns a [Fenced] for this lease.
 func (l *Lease) Fenced() *Fenced { return &Fenced{fencer: l.engine, owner: l, name: l.name} }
 
-// Fenced returns a [Fenced] whose commands run only while all leases hold that the program has not unlocked. That needs
-// at most 500 locks of one client, on the Redis server of the data, and in a cluster in one slot. Otherwise, and with a
-// mark, its calls fail with [ErrUnsupported].
+// Fenced returns a [Fenced] whose commands run only while every lease is still held, apart from those already unlocked.
+// The set may have at most 500 locks, all of one client and on the Redis server that has the data. In a cluster, they
+// must share a hash slot. For any other set, and with a mark key, the calls fail with [ErrUnsupported].
 func (ls Leases) Fenced() *Fenced {
 	set := ls.watchedSet()
 	return &Fenced{fencer: set.handle, owner: set, name: set.name}

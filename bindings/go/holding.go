@@ -23,7 +23,8 @@ type holding struct {
 	values context.Context
 }
 
-// holdingState is the part of a holding that its cleanup needs after the owner was garbage-collected.
+// holdingState is the part of a holding that outlives its Lease or set, as the cleanup needs it after their garbage
+// collection.
 type holdingState struct {
 	handle engine.Holding
 	// client keeps a lease's client alive. Collecting the client would release a lock on which the program may still rely.
@@ -38,12 +39,13 @@ type holdingState struct {
 	ctx context.Context
 	// contexts is set when the first context is derived, and never changes afterwards.
 	contexts *leaseContexts
-	// watchingSets are the sets of a lease that have contexts, which end with the release of their last lease.
+	// watchingSets are the sets that contain this lease and have handed out a context. The release of a set's last
+	// lease must cancel that context.
 	watchingSets []weak.Pointer[holding]
 }
 
-// clientsOfForgottenLeases has the open clients that renew a garbage-collected lease, as its keys. Collecting such a client
-// would close it, and so release a lock whose work may still be running.
+// The keys of clientsOfForgottenLeases are the open clients that still renew a garbage-collected lease. Collecting such
+// a client would close it, and so release a lock whose work may still be running.
 var clientsOfForgottenLeases sync.Map
 
 // forgetWhenCollected frees the engine's handle once the owner is garbage-collected. No context is cancelled then: one that
@@ -61,7 +63,7 @@ func (h *holding) forgetWhenCollected() {
 func (c *Client) keepIfHeld(lease engine.Holding) {
 	if lease.IsHeld() {
 		clientsOfForgottenLeases.Store(c, nil)
-		// A close between the two lines above would otherwise leave the entry.
+		// Close removes the entry. If it ran between IsHeld and Store, the entry would stay for ever.
 		if c.isClosed.Load() {
 			clientsOfForgottenLeases.Delete(c)
 		}

@@ -24,7 +24,7 @@ type Lease struct {
 	engine engine.Lease
 	// acquiredSet is the set of an acquire of several locks, if this is its first lease.
 	acquiredSet *leaseSet
-	// lastSet is the last other set that began with this lease.
+	// lastSet caches the latest set that the program has put together itself, with this lease as its first.
 	lastSet atomic.Pointer[leaseSet]
 }
 

@@ -59,7 +59,8 @@ func (c *Client) acquireAll(ctx context.Context, limit time.Duration, options []
 	if err != nil {
 		return nil, err
 	}
-	// The set is formed now, so that it knows of a lost lease that the program unlocks alone.
+	// The set is formed now, not at its first use. Otherwise it would miss the loss of a lease that the program has
+	// unlocked by then.
 	leases[0].acquiredSet = newLeaseSet(leases)
 	return leases, nil
 }
@@ -95,8 +96,8 @@ func (ls Leases) Remaining() time.Duration {
 // result of [Leases.Err]. Otherwise it is like [Lease.Context], and keeps all leases from being garbage-collected.
 func (ls Leases) Context() context.Context { return ls.watchedSet().context() }
 
-// Unlock releases the leases that are left, together: by one request for each part of a large set. One failure stops no
-// other release. ctx only limits the wait for the responses.
+// Unlock releases the leases that are left, together. One request releases hundreds of them. One failure stops no other
+// release. ctx only limits the wait for the responses.
 //
 // Unlock fails with the set's first [ErrLost], or else as [Lease.Unlock] does; with [ErrNotHeld] if no lease was left.
 func (ls Leases) Unlock(ctx context.Context) error {
@@ -114,8 +115,9 @@ func (ls Leases) Close() error {
 // leaseSet is the state of a [Leases], which a slice can't carry itself. The slice's first lease keeps it.
 type leaseSet struct {
 	holding
-	// watched keeps the leases alive for the set's contexts and fenced writes. It is nil until then, so that a
-	// forgotten lease is collected, although the first lease is still in use. The holding's mutex guards it.
+	// watched keeps the leases alive for the set's contexts and fenced writes. It is nil until the program asks for
+	// either. Otherwise the first lease would keep a forgotten lease from being collected. The holding's mutex guards
+	// it.
 	watched Leases
 }
 

@@ -28,7 +28,7 @@ func hidePasswords(message string) string {
 		return `"` + withoutPassword(quoted[1:len(quoted)-1]) + `"`
 	})
 	return barePassword.ReplaceAllStringFunc(message, func(found string) string {
-		// Advice writes the word "password" in the place of one.
+		// The advice in an error has the literal word "password" in its example URL, which is no secret.
 		if strings.HasSuffix(strings.ToLower(found), ":password@") {
 			return found
 		}

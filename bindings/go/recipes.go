@@ -72,9 +72,9 @@ func (c *Client) Once(
 	return true, lease.runJob(ctx, job)
 }
 
-// Every runs a periodic job if it is this host's turn, and reports whether the job ran here. It starts no timer: call it
-// on each host at its start, and then from a [time.Ticker] with this period. The period is 1 s to 366 days, and
-// on Kubernetes 5 s or more.
+// Every runs a periodic job if it is due and no other host is running it, and reports whether the job ran here. It
+// starts no timer: call it on each host at its start, and then from a [time.Ticker] with this period. The period is 1 s
+// to 366 days, and on Kubernetes 5 s or more.
 //
 // The job then runs once in each period, and runs never overlap. If the job is not due, or runs elsewhere, Every returns
 // false at once. A caller may come up to half a period early, so timers that jitter by less than that skip no tick.

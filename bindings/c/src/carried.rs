@@ -1,5 +1,5 @@
-//! The further leases of an acquire of several locks. The first lease carries them, and answers for
-//! them, until the program takes them by `fencelock_lease_next`.
+//! The further leases of an acquire of several locks. The first lease *carries* them: its checks,
+//! watches and release cover them, too, until the program takes them by `fencelock_lease_next`.
 
 use std::collections::VecDeque;
 use std::iter;
@@ -21,8 +21,8 @@ pub(crate) struct Carried {
 #[derive(Default)]
 struct State {
     leases: VecDeque<Arc<blocking::Lease>>,
-    /// Whether `leases` was filled. That waits for the first use of the lease, as the core needs
-    /// the leases until the acquire is accepted.
+    /// Whether `leases` was filled. It is filled only at the first use of the lease, as the core
+    /// needs the leases until the acquire is accepted.
     is_filled: bool,
     /// Whether a release has begun, after which the program gets no more leases.
     is_released: bool,

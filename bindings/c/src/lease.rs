@@ -183,7 +183,8 @@ impl Kind for Lease {
 
     fn retire(&self) {
         self.listeners.end();
-        // For any other lease, dropping it does the same.
+        // Only an event loop's lease and one that carries others need this call. Dropping any other
+        // lease releases it.
         if (self.of_loop || self.carried.is_some()) && !self.forgotten.load(Ordering::Acquire) {
             self.give_back();
         }

@@ -70,7 +70,7 @@ pub(crate) enum Holding {
     Joined(HandleRef<Joined>),
 }
 
-/// The leases that a handle answers for at this moment.
+/// The leases that a check or a release of a handle covers at this moment.
 pub(crate) enum Leases<'a> {
     One(&'a Lease),
     Set(Arc<Set>),
@@ -100,7 +100,7 @@ impl Holding {
 
     pub(crate) fn leases(&self) -> Leases<'_> {
         match self {
-            // A detach has released the leases that were carried.
+            // A detached lease stands alone, as the detach has released the leases that it carried.
             Self::Lease(lease) if lease.is_detached() => Leases::One(lease),
             Self::Lease(lease) => lease.carried_set().map_or(Leases::One(lease), Leases::Set),
             Self::Joined(joined) => Leases::Set(joined.set.clone()),

@@ -26,7 +26,7 @@ enum Report {
 #[expect(dead_code, reason = "the fields are only dropped")]
 enum Watch {
     Lease(completion::Operation),
-    /// The reports also end with the core's set, so the watch keeps that.
+    /// The watch of a set. It keeps the core's set alive, as dropping that would end the reports.
     Set(LossWatch, Arc<Set>),
 }
 
@@ -100,7 +100,8 @@ fn watch(
     let members = set.members.clone();
     let has_reported = AtomicBool::new(false);
     let watch = set.inner.watch(move |index, reason| {
-        // A first lease, at index 0, no longer answers for the leases that the program has taken.
+        // The first lease has index 0. It doesn't report the loss of a lease that the program has
+        // taken from it by `fencelock_lease_next`.
         let was_taken = carrier.as_ref().is_some_and(|(taken, skipped)| {
             (1..=taken.load(Ordering::Acquire) - skipped).contains(&index)
         });

@@ -21,7 +21,7 @@ fn value_of(word: &str) -> &str {
     }
 }
 
-/// Replaces each argument with a password that a message quotes.
+/// Hides the arguments that contain a password, wherever a message quotes them.
 pub(crate) fn hide_urls(message: &str) -> String {
     SECRETS.iter().fold(message.to_owned(), |text, url| text.replace(url, "<URL>"))
 }

@@ -139,7 +139,7 @@ impl Server {
         tracing::subscriber::with_default(NoSubscriber::new(), step)
     }
 
-    /// Returns the server as a client names it.
+    /// Returns the server's name, as it appears in a client's messages.
     fn name(&self) -> Result<String, Error> {
         self.quietly(|| Ok(self.observe_lazily()?.server()))
     }

@@ -32,7 +32,8 @@ type Locker struct {
 	client       *fencelock.Client
 	settings     settings
 	recentStarts *recentStarts
-	// keys is nil if the program has given a client of fencelock.
+	// keys checks that fencelock sees the keys of the go-redis client. It is nil if the program has given a fencelock
+	// client instead.
 	keys dropin.KeyCheck
 	// running maps the name of each running job to its *fencelock.Lease.
 	running sync.Map

@@ -24,7 +24,7 @@ func Fenced(rdb redis.UniversalClient, lease *fencelock.Lease) *FencedClient {
 	return &FencedClient{rdb: rdb, fenced: lease.Fenced()}
 }
 
-// FencedAll is [Fenced] for several locks: the commands run only while all of them hold.
+// FencedAll is [Fenced] for several locks: the commands run only while all of them are held.
 // [fencelock.Leases.Fenced] has the limits.
 func FencedAll(rdb redis.UniversalClient, leases fencelock.Leases) *FencedClient {
 	return &FencedClient{rdb: rdb, fenced: leases.Fenced()}

@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// probeExpiry is how long a probe's key stays if nobody can delete it.
+	// probeExpiry is the lifetime of a probe: the key that the go-redis client writes, and that fencelock must then
+	// find. A probe that fencelock finds is deleted at once.
 	probeExpiry = time.Minute
 	// probeNameLength is how many bytes of the lock's name begin a probe's key, so that an ACL or a hook treats both alike.
 	probeNameLength = 120
@@ -38,9 +39,10 @@ func init() {
 type keyCheck struct {
 	rdb    redis.UniversalClient
 	client *fencelock.Client
-	// named is the place that the options had when client was made.
+	// named is the server and database that the options of rdb named when client was made from them.
 	named place
-	// first lets one caller at a time make the first check. A second one would open a connection without the SELECT.
+	// first admits one caller at a time until a check has passed. A concurrent check would make the pool open a new
+	// connection, which lacks the program's SELECT, and so would pass wrongly.
 	first     chan struct{}
 	hasPassed atomic.Bool
 	// isUncheckable is true for a mock, and if an ACL forbids the probe.
@@ -53,7 +55,8 @@ type place struct {
 	database int
 }
 
-// placeOf returns the zero value for a cluster, or a wrapper that hides its options.
+// placeOf returns the server and database in a client's options. It returns the zero value for a cluster client, and
+// for a wrapper that hides its options.
 func placeOf(rdb redis.UniversalClient) place {
 	if single, ok := rdb.(interface{ Options() *redis.Options }); ok {
 		return place{single.Options().Addr, single.Options().DB}
@@ -85,7 +88,8 @@ func (k *keyCheck) Verify(ctx context.Context, name string) error {
 	return nil
 }
 
-// isOfGoRedis reports whether a client is not the program's wrapper, which may change the keys at any time.
+// isOfGoRedis reports whether a client has one of go-redis's own types. Any other type is the program's wrapper, which
+// may begin to rename keys at any time, and so is checked at each lock.
 func isOfGoRedis(rdb redis.UniversalClient) bool {
 	switch rdb.(type) {
 	case *redis.Client, *redis.ClusterClient:
@@ -94,7 +98,8 @@ func isOfGoRedis(rdb redis.UniversalClient) bool {
 	return false
 }
 
-// compareKeys writes a key as redsync does, and has fencelock delete it.
+// compareKeys writes a probe through the go-redis client, as redsync would write a lock, and has fencelock delete it.
+// If fencelock doesn't find the probe, the two clients use different keys.
 func (k *keyCheck) compareKeys(ctx context.Context, name string) error {
 	token := rand.Text()
 	key := strings.ToValidUTF8(name[:min(len(name), probeNameLength)], "") + ":fl:probe:" + token
@@ -129,7 +134,8 @@ func (k *keyCheck) compareKeys(ctx context.Context, name string) error {
 	return nil
 }
 
-// write returns false and no error if a mock panics at the call, which its test doesn't expect.
+// write sets a key if it is absent, and reports whether it did. A mock may panic at this call, as its test doesn't
+// expect it. write then returns false and no error.
 func (k *keyCheck) write(ctx context.Context, key, token string) (bool, error) {
 	defer func() { _ = recover() }()
 	return k.rdb.SetNX(ctx, key, token, probeExpiry).Result()
@@ -143,8 +149,8 @@ func unansweredError(name string, cause error) error {
 	return &fencelock.Error{Kind: fencelock.ErrUnavailable, Code: engine.Unavailable, Message: message, Lock: name, Retryable: true}
 }
 
-// refuseSelectedDatabase fails if the server reports another database for a connection of the client. A client that gets
-// no such report passes.
+// refuseSelectedDatabase fails if the server reports another database for a connection of the client. If the server
+// doesn't report the database, the client is accepted.
 func refuseSelectedDatabase(ctx context.Context, rdb redis.UniversalClient, named int) error {
 	if placeOf(rdb) == (place{}) {
 		return nil

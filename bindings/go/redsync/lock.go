@@ -76,7 +76,8 @@ func (m *Mutex) acquire(ctx context.Context, value *string, tries int, wait time
 	timeouts := float64(max(m.expiryFraction(m.timeoutFactor), minTimeout)) * float64(tries)
 	limit := wait + cappedDuration(timeouts)
 	unchecked := m.checkKeys(ctx, limit)
-	// After any other failure, the engine waits out the outage or reports it, and the check follows the grant.
+	// A refused client or a timeout ends the call. Any other failure of the check is an outage, which the engine waits
+	// out or reports. The check is then repeated after the grant.
 	if errors.Is(unchecked, fencelock.ErrInvalidArgument) || errors.Is(unchecked, context.DeadlineExceeded) {
 		return toRedsyncError(unchecked)
 	}

@@ -14,7 +14,7 @@ import (
 const (
 	// defaultDrift is the fraction of an expiry that the engine subtracts for the drift of the server's clock.
 	defaultDrift = 0.01
-	// precision is what the engine also subtracts, as Redis rounds an expiry.
+	// precision is the time that the engine subtracts from an expiry besides the drift, as Redis rounds an expiry.
 	precision = 2 * time.Millisecond
 )
 

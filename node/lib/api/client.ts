@@ -56,7 +56,7 @@ export interface DropInOptions extends Pick<LockOptions, "ttl" | "label" | "slot
     token?: string | undefined;
     /** How long an attempt or a release is retried while the server is unreachable. A timeout then limits only the wait for a taken lock. */
     outage?: number | undefined;
-    /** The least time between a waiter's polls for a release that sends no message. */
+    /** The least time between a waiter's polls. A waiter polls because another library's release notifies nobody. */
     pollInterval?: number | undefined;
 }
 
@@ -216,7 +216,12 @@ export class Client implements AsyncDisposable {
         clientsOfForgottenLeases.add(this);
     }
 
-    /** Closes an idle client's connections, and goes on with those of an equal lazy client. Its earlier locks are closed. @internal */
+    /**
+     * Disconnects this idle client, and takes over the engine of `fresh`, a lazy client with the same settings. `Lock` objects that
+     * were created before can no longer be acquired.
+     *
+     * @internal
+     */
     restartAs(fresh: Client): void {
         outcome(this.#native.beginClose(0)).catch(() => undefined);
         this.#native = fresh.#native;
@@ -379,7 +384,7 @@ export class Client implements AsyncDisposable {
     }
 
     /**
-     * Runs a periodic job if it is this host's turn.
+     * Runs a periodic job if it is due, and no other host is running it.
      *
      * This starts no timer: call it on each host at its start and then once in each period, or at a fixed hour.
      *
@@ -410,7 +415,7 @@ export class Client implements AsyncDisposable {
      * @throws The errors of {@link Lock.tryAcquire} and of the job.
      */
     every(name: string, period: number, options: EveryOptions, job: Body<unknown>): Promise<boolean>;
-    /** Runs a periodic job if it is this host's turn, with the default options. */
+    /** Runs a periodic job if it is due, with the default options. */
     every(name: string, period: number, job: Body<unknown>): Promise<boolean>;
     async every(
         name: string,
@@ -509,7 +514,11 @@ export class Client implements AsyncDisposable {
         return this.keepConnected(() => outcome(number));
     }
 
-    /** Deletes the key of a probe, and returns whether this client has found it. @internal */
+    /**
+     * Deletes a probe, the test key that the program's Redis client has written. Returns whether this client has found it.
+     *
+     * @internal
+     */
     async deleteProbe({ key, token }: Probe): Promise<boolean> {
         return (await this.tokenAction(key, token, TokenAction.RELEASE, 0, 0)) !== false;
     }

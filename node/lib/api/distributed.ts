@@ -137,7 +137,7 @@ export class DistributedLock {
     #holdingStep: Step | undefined;
     /** The acquire that has just settled, for as long as the code that awaited it is running. */
     #resumedStep: Step | undefined;
-    /** True from the failure of an acquire until the end of that turn, or until a `release()` is refused. */
+    /** True from the failure of an acquire until the end of that task of the event loop, or until a `release()` is refused. */
     #hasJustFailed = false;
     /** Whether a function has ever released a lease that it acquired itself. From then on, unrelated functions can't release. */
     #hasOwnerReleased = false;
@@ -223,7 +223,7 @@ export class DistributedLock {
             if (check !== undefined) {
                 await check;
             }
-            // The client of a Redis client may have been restarted since the last acquire, which has closed its locks.
+            // A client that was made from a Redis client is disconnected when it is idle, which invalidates its `Lock` objects.
             const lock = this.#lock === undefined || this.#databaseCheck ? this.#createLock() : this.#lock;
             this.#lock = lock;
             const lease = await lock.client.keepConnected(() => lock.acquire({ timeout: this.#timeout }));
@@ -248,11 +248,11 @@ export class DistributedLock {
             this.#markResumed(step);
             return true;
         } catch (error) {
-            // The call fails in its own turn of the event loop. A release() in that turn comes from the caller's `finally`, and must
-            // not release the lock of another function.
+            // The call fails in a task of its own on the event loop. A release() in that task comes from the caller's `finally`,
+            // and must not release the lock of another function.
             await new Promise((next) => {
                 setImmediate(next);
-                // This runs right after that turn and its microtasks.
+                // This runs right after that task and its microtasks.
                 setImmediate(() => {
                     this.#hasJustFailed = false;
                 });

@@ -22,8 +22,8 @@ let script: [sha1: string, source: string] | undefined;
  * By default, the data must be on the lock's server and database, and in a cluster in the lock's slot. With a `mark`, it may be in
  * any Redis.
  *
- * With the {@link Leases} of several locks, the commands run only while all are held that the program has not released. One script
- * checks up to 500 locks, which must be in the data's database and slot. A set takes no `mark`.
+ * With the {@link Leases} of several locks, the commands run only while every lease is still held, apart from those already
+ * released. One script checks up to 500 locks, which must be in the data's database and slot. A set takes no `mark`.
  *
  * @example
  * ```ts

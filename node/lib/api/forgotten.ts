@@ -6,20 +6,23 @@ import { port, unwatch } from "../engine/port.js";
 import type { Usage } from "./idle-clients.js";
 import type { Lock } from "./lock.js";
 
-/** The parts of a lease that outlast its object. @internal */
+/** The state that is still needed after a `Lease` object has been garbage-collected. @internal */
 export interface Remains {
     /** The lease's number in the engine. */
     readonly number: number;
     readonly lock: Lock;
     /** The controller of the lease's signal, until the loss. The program may have nothing but a listener on that signal. */
     controller: AbortController | undefined;
-    /** A watched lease without renewal, until its loss. The engine reports no expiry of a lease that it has forgotten. */
+    /**
+     * Keeps the `Lease` alive until its loss, if it is watched and not renewed. Once that lease was collected, the engine would not
+     * report its expiry.
+     */
     kept: object | undefined;
     /** The count that keeps the lease's client connected, until the release. */
     usage: Usage | undefined;
 }
 
-/** Has each lease until its release. @internal */
+/** Notices the garbage collection of a lease. Each lease is registered here until its release. @internal */
 export const collected = new FinalizationRegistry((remains: Remains) => {
     const { number, lock } = remains;
     const reason = port.lostReason(number);

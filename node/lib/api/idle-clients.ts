@@ -23,7 +23,7 @@ export class Usage {
     readonly #isWanted: () => boolean;
     readonly #disconnect: () => void;
 
-    /** @param isWanted Whether an open Redis client still locks by this client. */
+    /** @param isWanted Whether an open Redis client still uses this client for its locks. */
     constructor(isWanted: () => boolean, disconnect: () => void) {
         this.#isWanted = isWanted;
         this.#disconnect = disconnect;

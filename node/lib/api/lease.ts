@@ -248,7 +248,7 @@ export class Lease implements AsyncDisposable {
         if (this.#isReleased) {
             return;
         }
-        // The watch must not keep a renewed lease alive that the program has dropped.
+        // If the program drops a renewed lease, the watch must not keep it from being garbage-collected.
         const weakLease = new WeakRef(this);
         const remains = this.#remains;
         remains.kept = this.lock.isRenewed ? undefined : this;
@@ -379,7 +379,11 @@ export class Lease implements AsyncDisposable {
         }
     }
 
-    /** Lets the lease's client count as idle. A release that has failed ends the use, too. @internal */
+    /**
+     * Stops counting this lease as a use of its client, which may then be disconnected. A failed release also calls this.
+     *
+     * @internal
+     */
     endUse(): void {
         this.#remains.usage?.end();
         this.#remains.usage = undefined;

@@ -192,7 +192,7 @@ export class LeaseSet {
         if (this.#isReleased) {
             return;
         }
-        // The watch must not keep a set alive that the program has dropped.
+        // If the program drops the set, the watch must not keep it from being garbage-collected.
         const weakSet = new WeakRef(this);
         watchSet(this.#number, () => {
             const set = weakSet.deref();

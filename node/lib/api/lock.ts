@@ -286,7 +286,7 @@ export class Lock {
     }
 
     /** Like `tryAcquire`, for a periodic job, whose attempt may wait for the end of a recovery pause. @internal */
-    takeTurn(signal?: AbortSignal): Promise<Lease | null> {
+    tryAcquireForJob(signal?: AbortSignal): Promise<Lease | null> {
         const attempt = () => this.#attemptOnce(undefined, signal);
         return isObserved() ? this.#observe({}, attempt) : attempt();
     }

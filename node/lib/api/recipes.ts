@@ -208,9 +208,9 @@ export async function runOnce(lock: Lock, waiting: AcquireOptions, job: Body<unk
     return await runJob(lock, lease, job);
 }
 
-/** Runs a periodic job if it is this caller's turn. Returns whether the job ran here. @internal */
+/** Runs a periodic job if it is due, and nobody else is running it. Returns whether the job ran here. @internal */
 export async function runIfDue(lock: Lock, job: Body<unknown>, signal?: AbortSignal): Promise<boolean> {
-    const lease = await lock.takeTurn(signal);
+    const lease = await lock.tryAcquireForJob(signal);
     return lease !== null && (await runJob(lock, lease, job));
 }
 

@@ -27,7 +27,7 @@ const collected = new FinalizationRegistry(([clients, key]: [Map<string, WeakRef
 const clientsByCredentials = new WeakMap<CredentialsFunction, Map<string, WeakRef<Client>>>();
 /** Programs create a lock for each request, so a Redis client's settings are only read again when their summary changes. */
 const clientsByRedisClient = new WeakMap<RedisClient, Reading>();
-/** The Redis client whose settings have last led to each client. */
+/** For each fencelock client, the latest Redis client whose settings have selected it. */
 const owners = new WeakMap<Client, WeakRef<RedisClient>>();
 
 /** Returns the shared client for this URL. @internal */

@@ -11,7 +11,7 @@ export function escapeControls(text: string): string {
 /** A login in a URL, also a mistyped one, or the password of a connection string. */
 const PASSWORD = /[:/]\/[^:]*:.*@|(password|pwd)\s*=/is;
 const QUOTED_TEXT = /"(?:[^"\\]|\\.)*"/gs;
-/** A password outside of quotes, as in a holder's label. Advice writes the word "password" in its place. */
+/** A password outside of quotes, as in a holder's label. The literal word "password" in an error's example URL is not matched. */
 const BARE_PASSWORD = /([:/]\/[^\s:/]*:)(?!password@)\S+(?=@)|((?:password|pwd)=)\S+/gi;
 
 /** Returns a name or an option's value, or a placeholder if it has a password. A program may give its URL in the wrong place. @internal */

@@ -34,7 +34,7 @@ const MAX_WRAPPER_DEPTH = 2;
 const CLIENT_GETTERS = ["client", "redis", "redisClient"];
 
 /**
- * Returns the real client that a wrapper shows, and any other value as it is. `checkPlace` has to confirm that the wrapper
+ * Returns the Redis client inside a wrapper, or `given` itself if that is no wrapper. `checkPlace` has to confirm that the wrapper
  * forwards to that client.
  *
  * Of several clients, only the first counts. If the check chose one, each process might choose another shard of a sharding wrapper.
@@ -79,7 +79,7 @@ export function onlyClient(clients: readonly unknown[]): AnyClient {
     }
     if (isKnownRedisClient(client)) {
         lockingClient(client);
-        // The watch for a `SELECT` begins now.
+        // Start counting the client's `SELECT` commands.
         sessionOf(client);
     }
     return client as AnyClient;
@@ -124,8 +124,8 @@ export function lockingClient(given: AnyClient, database?: number): Client {
 }
 
 /**
- * Returns the client for a call about a held lock: in the place where it was taken, and with the current login if the Redis client
- * is still there.
+ * Returns the client with which to release or extend a held lock. It uses the server and database where the lock was taken. If the
+ * Redis client still points there, it uses that client's current login.
  *
  * @param taker The client that has acquired the lock; `undefined` for a lock of another process.
  * @internal

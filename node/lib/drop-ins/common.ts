@@ -61,7 +61,12 @@ export function expiringOptions(client: Client, expiry: number, outage: number, 
     return { expiry, token, outage };
 }
 
-/** Returns what acts on all leases of one acquire: their set, or the only lease. redlock also allows no resource at all. @internal */
+/**
+ * Returns the object that checks or releases all leases of one acquire: their set, or the only lease. The result is `undefined` for
+ * an empty list of resources, which redlock allows.
+ *
+ * @internal
+ */
 export function handleOf(leases: readonly Lease[]): LeaseSet | Lease | undefined {
     return leases.length > 1 ? LeaseSet.of(leases) : leases[0];
 }

@@ -4,7 +4,7 @@
  * hold a lock together. So the client writes a probe, and the acquire is refused unless fencelock finds that key.
  *
  * The check precedes the first acquire, and the first after a change of the settings. It precedes each acquire if the client has a
- * wrapper, or has sent a `SELECT`: it may leave that database without a sign.
+ * wrapper, or has sent a `SELECT`: such a client can switch databases without fencelock noticing.
  */
 
 import type { Client } from "../api/client.js";
@@ -40,7 +40,7 @@ type Check = Wanted & { readonly name: string; readonly redis: RedisClient & Unt
 /** What is known about one Redis client. */
 interface Place {
     readonly session: Session;
-    /** The client whose keys the last successful check has compared. */
+    /** The fencelock client that the last successful check has compared with this Redis client. */
     passed?: Client;
     /** The last check that is still running. */
     running?: { readonly client: Client; readonly socket: unknown; readonly result: Promise<void> } | undefined;
@@ -71,7 +71,8 @@ function describeCheck(wanted: Wanted): Check | undefined {
 }
 
 /**
- * Checks where a client locks, if a check is due. Returns no promise otherwise, as later calls would overtake a call that waits.
+ * Checks where a client locks, if a check is due. Otherwise it returns `undefined`, so that the caller need not await: later calls
+ * would overtake it meanwhile.
  *
  * @throws {InvalidArgumentError} The client's keys are not where its settings say.
  * @throws {UnavailableError} The client could not send the probe.
@@ -107,7 +108,7 @@ async function checkAndAcquire(wanted: Wanted, acquire: () => Promise<Lease[]>):
             if (!(error instanceof UnavailableError)) {
                 throw error;
             }
-            // The engine waits out an outage, or reports it in the drop-in's terms. A lease needs a check before it is returned.
+            // The check has met an outage. Let the engine wait that out or report it, and repeat the check after the grant.
             isUnchecked = true;
         }
     }
@@ -236,7 +237,10 @@ async function writeProbes(check: Check, wrapped: string | undefined): Promise<P
     return probes;
 }
 
-/** Accepts a client that can't be checked by a probe, unless the server or a `SELECT` speaks against its settings. */
+/**
+ * Accepts a client that can't be checked by a probe, unless the server or an earlier `SELECT` shows that it uses another database
+ * than its settings name.
+ */
 async function compareDatabases(check: Check): Promise<void> {
     const { redis, database } = check;
     const reported = database === undefined ? await askForDatabase(redis).catch(() => undefined) : undefined;

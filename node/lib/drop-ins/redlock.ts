@@ -57,7 +57,10 @@ export interface Options {
     readonly driftFactor?: number;
     /** An acquire waits in the queue for `retryCount` times `retryDelay`; with -1 without limit. Default 10. */
     readonly retryCount?: number;
-    /** The pause that each retry adds to the wait, and between polls for a release that sends no message. Default 200. */
+    /**
+     * The time that each retry adds to the wait. A waiter also polls at this interval, to notice a release by redlock itself.
+     * Default 200.
+     */
     readonly retryDelay?: number;
     /** Lengthens the wait if it exceeds `retryDelay`, because redlock's random pauses are never negative. Default 100. */
     readonly retryJitter?: number;
@@ -208,7 +211,10 @@ function checkDuration(duration: number): void {
     }
 }
 
-/** Refuses a single name, as redlock 4 takes it. redlock 5 would lock each letter, and so would not exclude the drop-in. */
+/**
+ * Refuses a string in place of the array, which only redlock 4 accepts. redlock 5 would lock each letter, and so would not exclude
+ * the drop-in.
+ */
 function checkResources(resources: unknown): void {
     if (!Array.isArray(resources)) {
         const array = typeof resources === "string" ? `[${quoted(resources)}]` : "[...names]";

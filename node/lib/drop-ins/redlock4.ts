@@ -51,7 +51,10 @@ interface Options {
     driftFactor?: number | undefined;
     /** An acquire waits in the queue for `retryCount` times `retryDelay`; with -1 without limit. Default 10. */
     retryCount?: number | undefined;
-    /** The pause that each retry adds to the wait, and between polls for a release that sends no message. Default 200. */
+    /**
+     * The time that each retry adds to the wait. A waiter also polls at this interval, to notice a release by redlock itself.
+     * Default 200.
+     */
     retryDelay?: number | undefined;
     /** Lengthens the wait if it exceeds `retryDelay`, because redlock's random pauses are never negative. Default 100. */
     retryJitter?: number | undefined;

@@ -37,7 +37,12 @@ export const REDIS_SEMAPHORE: Caller = {
     runScript: (client, command, script, key, value) => client[command](script, 1, key, value),
 };
 
-/** Returns a method that differs from that of the client's library. Most tracing libraries patch the library's own class. @internal */
+/**
+ * Returns the name of a method that the program has wrapped or overridden, if any. A patch of the Redis library's own class, as
+ * most tracing libraries make, doesn't count.
+ *
+ * @internal
+ */
 export function findWrappedMethod(given: AnyClient, caller: Caller): string | undefined {
     if (unwrapClient(given) !== given) {
         return "evalsha";

@@ -27,7 +27,7 @@ function endBeforeKill(end: () => void): void {
     const kill = host._kill?.bind(process);
     if (kill !== undefined) {
         host._kill = (pid, signal) => {
-            // Signal 0 tests that the target exists. The group `-process.pid` only does if this process leads it.
+            // Signal 0 tests that the target exists. The process group `-process.pid` exists only if this process is its leader.
             if (host._exiting && [0, process.pid].includes(Math.abs(pid)) && isFatal(signal) && kill(pid, 0) === 0) {
                 end();
             }

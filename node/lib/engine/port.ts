@@ -69,7 +69,7 @@ function handleEvent(event: RecordParts | CredentialsRequest): void {
  * this async function. Successful operations don't pay for it.
  */
 async function rejectWithStack(failure: Failure): Promise<never> {
-    // Wait two microtask turns, so that the operation's promise is chained to this function's before the stack is captured.
+    // Wait for two microtasks, so that the operation's promise is chained to this function's before the stack is captured.
     await undefined;
     await undefined;
     throw toError(failure);

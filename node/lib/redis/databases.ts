@@ -11,7 +11,9 @@ import { askForDatabase, isProbeGone, isServerError, probeBeside, writeProbe } f
 const MIN_WAIT_MS = 2000;
 /** The longest delay of a timer, in ms. */
 const MAX_WAIT_MS = 2 ** 31 - 1;
-/** After how many ms a client is asked again that has failed the command itself, as it does without an offline queue. */
+/**
+ * The delay in ms before a Redis client is asked again. A disconnected client without an offline queue rejects the command at once.
+ */
 const ASK_AGAIN_MS = 100;
 
 /** Returns the advice for a client that has left the database of its settings. @internal */
@@ -30,7 +32,7 @@ export class DatabaseCheck {
     #hasPassed = false;
 
     /**
-     * Create the check in the same turn of the event loop as the fencelock client.
+     * Create the check right after the fencelock client, without an `await` in between.
      *
      * @param client Looks for a probe if the server names no database. It needs the Redis client's prefix.
      */
@@ -101,7 +103,10 @@ export class DatabaseCheck {
     }
 }
 
-/** Whether a client's settings are all that counts: it has no connection and no waiting command, or can only subscribe. */
+/**
+ * Whether a client's settings can be trusted without asking the server. That is so if it has no connection and no queued command,
+ * or if it can only subscribe.
+ */
 function needsNoQuestion(redis: UntypedFields): boolean {
     const isIdle = ["wait", "reconnecting", "end"].includes(redis.status) && !redis.offlineQueue?.length;
     return isIdle || redis.isOpen === false || redis.closing === true || Boolean(redis.condition?.subscriber);

@@ -44,7 +44,12 @@ export function writeProbe(given: RedisClient, probe: Probe, database?: number):
     return runScript(given, probeScript(database), probe);
 }
 
-/** Whether the client itself no longer finds its probe. A full server may evict it at once, and it then shows nothing. @internal */
+/**
+ * Whether the Redis client itself no longer finds its probe. A full server may evict the probe at once, so a missing probe then
+ * proves nothing.
+ *
+ * @internal
+ */
 export function isProbeGone(given: RedisClient, probe: Probe, database?: number): Promise<boolean> {
     return runScript(given, `${selection(database)}return redis.call("EXISTS", KEYS[1])`, probe).then(
         (count) => String(count) === "0",
@@ -59,15 +64,16 @@ async function runScript(given: RedisClient, script: string, { key, token }: Pro
         return await callWithCallback(client, "eval", [script, 1, key, token]);
     }
     if (!kind?.startsWith("ioredis")) {
-        // Programs use this command in lower case, so their tests may have stubbed that name.
+        // Call `EVAL` in upper case, as a program's tests may have stubbed `eval`.
         return await modernOf(client).EVAL(script, { keys: [key], arguments: [token] });
     }
     const failsAtOnce = client.options.enableOfflineQueue === false;
     if (client.status === "ready" || (client.status !== "wait" && !failsAtOnce)) {
         return await client.eval(script, 1, key, token);
     }
-    // A client without a connection has no state that a copy lacks. Without its offline queue, it would refuse the command. With
-    // `lazyConnect`, it would connect, and keep alive a program that never closes it.
+    // Send the command through a copy: a client without a connection has no state that its copy lacks. Without an offline queue,
+    // the client itself would refuse the command. With `lazyConnect`, it would connect, and keep alive a program that never closes
+    // it.
     const options = {
         enableOfflineQueue: true,
         ...(failsAtOnce && { retryStrategy: null, clusterRetryStrategy: null }),

@@ -2,19 +2,22 @@
 
 import { kindOf, type RedisClient, type UntypedFields } from "./clients.js";
 
-/** What a Redis client has sent since its watch began. @internal */
+/** What a Redis client has sent since fencelock wrapped its methods. @internal */
 export interface Session {
     /** How many commands have chosen a database that the client's settings don't show. */
     selections: number;
     /** Whether this kind of client can choose a database that its settings don't show. */
     readonly needsWatcher: boolean;
-    /** The `sendCommand` that watches the client. The program may have replaced it since. */
+    /** fencelock's wrapper of the client's `sendCommand`. The program may have replaced it since. */
     watcher?: unknown;
 }
 
 type Observer = (session: Session, sent: UntypedFields) => void;
 
-/** The sessions by their clients, and by the methods that watch them: a new proxy has another identity than its client, but the same methods. */
+/**
+ * Each session, under its client and under fencelock's wrappers of that client's methods. A proxy of the client is a different
+ * object, but has the same methods.
+ */
 const sessions = new WeakMap<object, Session>();
 
 const SELECTS = /^(select|reset)$/i;
@@ -24,13 +27,13 @@ function observeIoredis(session: Session, command: UntypedFields): void {
     session.selections += Number(command?.name !== "select" && SELECTS.test(command?.name));
 }
 
-function observeWords(session: Session, words: unknown): void {
+function countSelects(session: Session, words: unknown): void {
     session.selections += Number(SELECTS.test(String(Array.isArray(words) ? words[0] : words)));
 }
 
 function observeBatch(session: Session, commands: UntypedFields): void {
     for (const { args } of Array.isArray(commands) ? commands : []) {
-        observeWords(session, args);
+        countSelects(session, args);
     }
 }
 
@@ -42,7 +45,7 @@ function observeSelect(session: Session): void {
 const OBSERVERS: Record<string, Record<string, Observer>> = {
     ioredis: { sendCommand: observeIoredis },
     "node-redis": {
-        sendCommand: observeWords,
+        sendCommand: countSelects,
         _executeMulti: observeBatch,
         _executePipeline: observeBatch,
         // Version 4 sends these past `sendCommand`.
@@ -52,7 +55,12 @@ const OBSERVERS: Record<string, Record<string, Observer>> = {
     },
 };
 
-/** Returns the session of a Redis client, and starts to watch it unless that would hide a method of the program. @internal */
+/**
+ * Returns the session of a Redis client, and wraps the client's methods to count its `SELECT` commands. A client with a method of
+ * the program's own is not wrapped.
+ *
+ * @internal
+ */
 export function sessionOf(redis: RedisClient & UntypedFields): Session {
     // node-redis derives its views, such as that of `withTypeMapping`, from `_self`.
     const client: UntypedFields = redis._self ?? redis;
@@ -89,7 +97,7 @@ function watch(client: UntypedFields, name: string, session: Session, observe: O
         observe(session, args[0] as UntypedFields);
         return method().apply(this, args);
     }
-    // A test reads the fields of a spy on the class through its client.
+    // A program's test may spy on the class's method, and read the spy's fields through the client. So forward those.
     Object.setPrototypeOf(watcher, new Proxy(Function.prototype, { get: (_, key) => method()[key] }));
     sessions.set(watcher, session);
     Reflect.defineProperty(client, name, { value: watcher, writable: true, configurable: true });
@@ -98,12 +106,16 @@ function watch(client: UntypedFields, name: string, session: Session, observe: O
     }
 }
 
-/** Whether a client may send commands that its session does not show. @internal */
+/**
+ * Whether a client may send a `SELECT` that is not counted, as fencelock's wrapper of `sendCommand` is missing or was replaced.
+ *
+ * @internal
+ */
 export function evadesWatch(client: UntypedFields, session: Session): boolean {
     return session.needsWatcher && client.sendCommand !== session.watcher;
 }
 
-/** Returns the `sendCommand` that a client would have without its watch. @internal */
+/** Returns the `sendCommand` that a client had before fencelock wrapped it. @internal */
 export function unwatchedSendCommand(client: UntypedFields): unknown {
     const method = client.sendCommand;
     return sessions.has(method) ? unwatchedSendCommand(Object.getPrototypeOf(client)) : method;

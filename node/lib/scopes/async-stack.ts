@@ -38,12 +38,12 @@ function restoreStackSettings(settings: Pick<ErrorConstructor, "prepareStackTrac
     }
 }
 
-/** How many microtask turns V8 needs to link a call to the functions that return or await its promise. */
-const LINKING_TURNS = 10;
+/** How many microtasks V8 needs to link a call to the functions that return or await its promise. */
+const LINKING_MICROTASKS = 10;
 
 /** Gives the callers of the running function time to await it, so that `awaitingFunctions` finds them. @internal */
 export async function letCallersAwait(): Promise<void> {
-    for (let turn = 0; turn < LINKING_TURNS; turn++) {
+    for (let count = 0; count < LINKING_MICROTASKS; count++) {
         await undefined;
     }
 }

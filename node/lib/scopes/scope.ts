@@ -16,7 +16,7 @@ interface Scope {
     readonly run: <T>(body: Body<T>, lease: Lease) => Promise<T>;
     /** The running body's lease. A body that only waits for the loss would otherwise be garbage-collected with its lease. */
     lease: Lease | undefined;
-    /** The set of a body that holds several locks, which must not be garbage-collected either. */
+    /** The set of leases, if the body holds several locks. This reference keeps it from being garbage-collected. */
     set: LeaseSet | undefined;
     /** That set's leases, by the keys of their locks. Leases of different servers can share a key. */
     leasesByKey: Map<string, Lease[]> | undefined;
@@ -141,7 +141,12 @@ export function isHeldByAnyBody(locks: readonly Lock[]): boolean {
     return bodiesByKey.size > 0 && locks.some(({ key }) => bodiesByKey.has(key));
 }
 
-/** Returns the locks that are held by the bodies that await the running function. Of a set, only those with these keys. @internal */
+/**
+ * Returns the locks of the `using` bodies that await the running function. From a body with several locks, it returns only those
+ * with one of these keys.
+ *
+ * @internal
+ */
 export function locksOfAwaitingBodies(keys: readonly string[]): Lock[] {
     return awaitingFunctions().flatMap((name) => {
         const { lease, leasesByKey } = scopesByName.get(name) ?? {};

@@ -6,7 +6,7 @@ import type { Failure } from "../native.js";
 export const NOT_HELD = 3;
 export const LOST = 4;
 export const INTERNAL = 12;
-/** The number of the reason of each loss by a trap. */
+/** The number of the loss reason `expired`, which every lease reports after its module has trapped. */
 export const EXPIRED = 1;
 
 function bugFailure(number: number, text: string): Failure {

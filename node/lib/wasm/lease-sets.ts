@@ -11,8 +11,8 @@ import type { Session } from "./session.js";
 /** The values of the argument `end` of `release_set`. */
 const End = { RELEASE: 0, LEAVE: 1 } as const;
 
-/** The set that has the leases of one client. */
-interface ClientSet {
+/** The leases of one client within a `LeaseSet`. They form one set in that client's module. */
+interface LeasesOfClient {
     readonly session: Session;
     /** The set's number in the module. */
     readonly set: number;
@@ -20,7 +20,10 @@ interface ClientSet {
     readonly leases: readonly number[];
 }
 
-/** Returns the set's error, given each client's: the first loss, or else the first other error. A client may have no lease left. */
+/**
+ * Merges the clients' errors into that of the whole set: the first loss, or else the first other error. `NOT_HELD` counts only if
+ * no client has a lease left.
+ */
 function failureOfAll(each: readonly (Failure | null)[]): Failure | null {
     const failures = each.filter((failure) => failure !== null);
     return (
@@ -33,8 +36,8 @@ function failureOfAll(each: readonly (Failure | null)[]): Failure | null {
 export class LeaseSet {
     /** Whether the next loss is to be delivered. */
     isWatched = false;
-    /** The client of the first loss is moved to the front. */
-    #clients: ClientSet[] = [];
+    /** The leases of each client. The client with the first loss is moved to the front, so that the set reports its error. */
+    #clients: LeasesOfClient[] = [];
     #hasLoss = false;
 
     /**
@@ -66,13 +69,13 @@ export class LeaseSet {
     noteLoss(session: Session): void {
         if (!this.#hasLoss) {
             this.#hasLoss = true;
-            const isFirst = (client: ClientSet) => Number(client.session === session);
+            const isFirst = (client: LeasesOfClient) => Number(client.session === session);
             this.#clients = [...this.#clients].sort((one, other) => isFirst(other) - isFirst(one));
         }
     }
 
     check(): Failure | null {
-        const check = ({ session: { runner }, set }: ClientSet) => {
+        const check = ({ session: { runner }, set }: LeasesOfClient) => {
             const query = (wasm: Exports, now: number) => {
                 const at = wasm.check_set(set, now);
                 return runner.instance.isFailure(at) ? runner.instance.readFailure(at) : null;
@@ -86,7 +89,7 @@ export class LeaseSet {
         const each = this.#clients.map(({ session, set }) =>
             session.runner.query((wasm, now) => wasm.set_remaining(set, now), 0),
         );
-        // A client whose leases were all released has no time left.
+        // Skip a client whose leases were all released: it reports 0, but the rest of the set is still held.
         const times = each.filter((time) => time > 0);
         return times.length === 0 || this.check() ? 0 : Math.min(...times);
     }
@@ -106,7 +109,7 @@ export class LeaseSet {
 
     /** Checks the set, and returns the text that describes its held leases to `fenced_set_call`. */
     fencedLocks(): string | Failure {
-        const describe = ({ session: { runner }, set }: ClientSet) =>
+        const describe = ({ session: { runner }, set }: LeasesOfClient) =>
             runner.query((wasm, now) => runner.instance.readResult(wasm.fenced_locks(set, now)), LOST_BY_TRAP);
         const each = this.#clients.map(describe);
         const failure = failureOfAll(each.map((locks) => (typeof locks === "string" ? null : locks)));

@@ -2,7 +2,7 @@
 
 import { clearTimeout, queueMicrotask, setTimeout, TextEncoder } from "../base/globals.js";
 import type { Failure } from "../native.js";
-import { CLOSE_BY_RESET, CREDENTIALS_FAILED, type Exports, Field, Kind, Turn } from "./exports.js";
+import { CLOSE_BY_RESET, CREDENTIALS_FAILED, type Exports, Field, Kind, Output } from "./exports.js";
 import { concatBytes, type Instance, messageOf } from "./instance.js";
 import { platform } from "./platform.js";
 import { GUARD, PROGRAM, type SharedState } from "./shared-state.js";
@@ -131,7 +131,7 @@ export class Runner {
         readonly sink: EventSink,
     ) {}
 
-    /** Makes a call that needs no `turn`, whichever thread owns the client. Returns `fallback` if the module has trapped. */
+    /** Makes a call that produces no records, whichever thread owns the client. Returns `fallback` if the module has trapped. */
     query<T>(call: (wasm: Exports, now: number) => T, fallback: T): T {
         this.instance.mutex.enter();
         try {
@@ -151,10 +151,10 @@ export class Runner {
     /**
      * Makes a call that may produce records.
      *
-     * @param turn Whether to handle those records now, rather than in a later call.
+     * @param handlesOutput Whether to handle those records now, rather than in a later call.
      * @param mayTakeOver Whether to take the client over if the other thread owns it. Otherwise the call is skipped.
      */
-    run(call: (wasm: Exports, now: number) => void, turn = true, mayTakeOver = this.thread === PROGRAM): void {
+    run(call: (wasm: Exports, now: number) => void, handlesOutput = true, mayTakeOver = this.thread === PROGRAM): void {
         this.instance.mutex.enter();
         try {
             if (this.state.hasTrapped) {
@@ -173,8 +173,8 @@ export class Runner {
                 this.instance.wasm.catch_up(now);
             }
             call(this.instance.wasm, now);
-            if (turn) {
-                this.#turn(now);
+            if (handlesOutput) {
+                this.#handleOutput(now);
             }
         } catch (error) {
             this.#handleTrap(error);
@@ -237,15 +237,15 @@ export class Runner {
         clearTimeout(this.#timer);
     }
 
-    #turn(now: number): void {
+    #handleOutput(now: number): void {
         const { instance } = this;
         const events: ModuleEvent[] = [];
-        const turn = instance.wasm.turn();
-        let view = instance.viewRecord(turn);
-        const wakeAt = view.getFloat64(turn + Turn.WAKE_AT, true);
-        const takeoverAt = view.getFloat64(turn + Turn.TAKEOVER_AT, true);
-        let at = view.getUint32(turn + Turn.RECORDS, true);
-        const end = at + view.getUint32(turn + Turn.COUNT, true) * Field.SIZE;
+        const output = instance.wasm.turn();
+        let view = instance.viewRecord(output);
+        const wakeAt = view.getFloat64(output + Output.WAKE_AT, true);
+        const takeoverAt = view.getFloat64(output + Output.TAKEOVER_AT, true);
+        let at = view.getUint32(output + Output.RECORDS, true);
+        const end = at + view.getUint32(output + Output.COUNT, true) * Field.SIZE;
         for (; at < end; at += Field.SIZE) {
             view = instance.viewRecord(at);
             const kind = view.getUint32(at + Field.KIND, true);
@@ -317,7 +317,7 @@ export class Runner {
         for (const { of } of requests) {
             this.instance.wasm.credentials(of, CREDENTIALS_FAILED, reason, now);
         }
-        this.#turn(now);
+        this.#handleOutput(now);
     }
 
     #readPayload(kind: number, at: number, text: number, length: number): unknown {

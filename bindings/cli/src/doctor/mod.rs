@@ -50,7 +50,7 @@ pub(crate) struct Doctor {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Level {
     Ok,
-    /// Locks exclude, as far as can be seen, but something is slow, fragile or hidden.
+    /// Locks seem to be safe, but something is slow, fragile or hidden.
     Warning,
     /// Locks don't work, or two clients can hold one. The command then exits with 1.
     Error,

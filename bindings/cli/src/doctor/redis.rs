@@ -21,7 +21,8 @@ pub(super) enum Pause {
 }
 
 impl Pause {
-    /// `client` must be no observer, which makes no default pause.
+    /// Reads a client's pause. Don't pass a read-only observer, which never makes the default
+    /// pause.
     pub(super) fn of(client: &Client) -> Self {
         match client.recovery_pause() {
             Some(length) => Self::Chosen(length),

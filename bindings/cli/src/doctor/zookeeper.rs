@@ -44,7 +44,8 @@ fn check_version(server: &str, version: Option<&str>) -> Finding {
     }
 }
 
-/// A cut TTL is safe, as a client counts with the time that it was granted.
+/// Checks whether the server would shorten the TTL. That is only a warning, as a client relies on
+/// the TTL that the server grants.
 fn check_ttl(server: &str, ttl: Duration, longest: Duration) -> Finding {
     let shown_ttl = format_exact(ttl);
     if ttl <= longest {

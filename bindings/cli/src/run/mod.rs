@@ -301,7 +301,7 @@ impl Run {
         self.conflict_exit_code.unwrap_or(BUSY)
     }
 
-    /// Ends a run of `--every` whose turn it is not.
+    /// Ends a run of `--every` whose job is not due, or is still running.
     fn skip(&self) -> Ending {
         if self.prints_notices() {
             print_notice(&format!(

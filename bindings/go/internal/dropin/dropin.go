@@ -28,8 +28,8 @@ var (
 	// FixedExpiry returns the fencelock.LockOption for a lock that lasts until the server expires it, once its lease is
 	// abandoned. token is the value to store in the lock's key; nil for a random one.
 	FixedExpiry func(expiry time.Duration, token *string) any
-	// PollInterval returns the fencelock.LockOption for the least time between a waiter's polls for a release that sends no
-	// message.
+	// PollInterval returns the fencelock.LockOption for the least time between a waiter's polls. A waiter polls because
+	// another library's release notifies nobody.
 	PollInterval func(interval time.Duration) any
 	// OfDropIn returns the fencelock.LockOption for a drop-in's lock, which accepts an unsafe server.
 	OfDropIn func() any
@@ -37,14 +37,15 @@ var (
 	Invalid func(message string) error
 	// IsOfFullServer reports whether Redis has refused a call because it is at its maxmemory.
 	IsOfFullServer func(err error) bool
-	// NewKeyCheck returns the check of a go-redis client, whose options client was made from. Package goredisfencelock
-	// assigns it.
+	// NewKeyCheck returns the KeyCheck for redisClient, a go-redis client. client is the fencelock client that was made
+	// from its options. Package goredisfencelock assigns it.
 	NewKeyCheck func(redisClient, client any) KeyCheck
 )
 
 // KeyCheck makes sure that a drop-in locks where the program's Redis client would.
 type KeyCheck interface {
 	// Verify fails with ErrInvalidArgument if the keys differ, and with ErrUnavailable if it gets no answer. name is the
-	// lock that the caller wants. Once a client has passed, Verify sends nothing unless there is a sign of a change.
+	// lock that the caller wants. After one successful check, Verify sends further requests only for a client that the
+	// program has wrapped.
 	Verify(ctx context.Context, name string) error
 }

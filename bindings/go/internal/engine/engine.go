@@ -56,8 +56,8 @@ type Client interface {
 	// Acquire acquires all of the locks or none. It waits for at most wait, and makes a single attempt if wait is 0.
 	// It returns at the deadline of ctx, with an [*Overdue] if the acquire has not ended by then.
 	Acquire(ctx context.Context, wait time.Duration, locks []Lock) ([]Lease, error)
-	// Join returns the set of these leases of this client, at least one. Its errors are those of its first loss, and its
-	// Forget leaves the leases as they are.
+	// Join combines one or more leases of this client into a set. The set reports the error of its first lost lease.
+	// Forgetting the set doesn't affect the leases.
 	Join(leases []Lease) Holding
 	Inspect(ctx context.Context, name string) (Inspection, error)
 	List(ctx context.Context, pattern string, limit int32) ([]Inspection, error)

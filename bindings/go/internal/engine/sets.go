@@ -49,7 +49,7 @@ func (c combined) IsHeld() bool { return c.Check() == nil }
 
 func (c combined) Remaining() (least time.Duration) {
 	for _, set := range c {
-		// A client whose leases were all released has no time left.
+		// Skip a client whose leases were all released: it reports 0, but the rest of the set is still held.
 		if remaining := set.Remaining(); remaining > 0 && (least == 0 || remaining < least) {
 			least = remaining
 		}
@@ -95,7 +95,7 @@ func (c combined) ScriptCall(*string, [][]string) (ScriptCall, error) {
 	return ScriptCall{}, c.CheckStatus(0, "")
 }
 
-// CheckStatus always fails, as no call can have been built.
+// CheckStatus always fails, as no fenced script can be built for the leases of several clients.
 func (c combined) CheckStatus(int64, string) error {
 	if err := c.Check(); err != nil {
 		return err

@@ -115,7 +115,7 @@ func SkipFirstPause(socket string, commands ...string) error {
 	return nil
 }
 
-// readPauseScript returns the script that a server has once its first recovery pause is over.
+// readPauseScript returns pause.lua. A client that finds this script on a server makes no recovery pause.
 func readPauseScript() ([]byte, error) {
 	_, here, _, _ := runtime.Caller(0)
 	return os.ReadFile(filepath.Join(filepath.Dir(here), "../../../../core/src/protocol/redis/lua/pause.lua"))

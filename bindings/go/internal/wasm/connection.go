@@ -117,7 +117,7 @@ func (c *connection) serve(socket *socket, stream net.Conn, err error, reportOpe
 		c.isOpen = true
 		reportOpen(now)
 	})
-	for c.awaitReadTurn() && c.read() {
+	for c.yieldToCallers() && c.read() {
 	}
 }
 

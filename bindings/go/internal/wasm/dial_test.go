@@ -7,7 +7,7 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/testredis"
 )
 
-func TestEachAddressGetsItsTurnUntilOneAnswers(t *testing.T) {
+func TestEachAddressIsTriedUntilOneAnswers(t *testing.T) {
 	var all []string
 	for range 3 {
 		listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -15,17 +15,17 @@ func TestEachAddressGetsItsTurnUntilOneAnswers(t *testing.T) {
 		defer listener.Close()
 		all = append(all, listener.Addr().String())
 	}
-	for turn, want := range []int{0, 1, 2, 0, 1, 1} {
+	for attempt, want := range []int{0, 1, 2, 0, 1, 1} {
 		conn, err := dialFirst(t.Context(), append([]string(nil), all...))
 		testredis.Must(t, err)
 		if got := conn.RemoteAddr().String(); got != all[want] {
-			t.Fatalf("turn %d reached %s, want %s", turn, got, all[want])
+			t.Fatalf("attempt %d reached %s, want %s", attempt, got, all[want])
 		}
 		socket, err := newSocket(conn)
 		testredis.Must(t, err)
 		c := new(session).newConnection(1, &endpoint{})
 		c.attach(socket, socket)
-		c.hasAnswered.Store(turn >= 4)
+		c.hasAnswered.Store(attempt >= 4)
 		c.close()
 	}
 }

@@ -34,7 +34,8 @@ func (f fencer) ScriptCall(mark *string, commands [][]string) (engine.ScriptCall
 	return f.buildCall((*module.Module).Xfenced_call, mark, commands)
 }
 
-// buildCall describes a call to one of the module's exports that build it.
+// buildCall passes the commands and the mark key to export, a function of the module that builds the call of the fenced
+// script.
 func (f fencer) buildCall(
 	export func(m *module.Module, count, length int32) int32, mark *string, commands [][]string,
 ) (engine.ScriptCall, error) {

@@ -161,8 +161,8 @@ type lease struct {
 
 // validity caches the module's expiry of a lease. It applies until the next call that may change the module's state.
 type validity struct {
-	// turnCount is the session's count of such calls when expiry was read.
-	turnCount uint64
+	// callCount is the session's count of such calls when expiry was read.
+	callCount uint64
 	expiry    time.Time
 }
 
@@ -186,13 +186,13 @@ func (l *lease) IsDone() bool {
 // preempted with the session locked would block all renewals until it runs again.
 func (l *lease) IsHeld() bool {
 	s := l.session
-	if cached := l.cachedValidity.Load(); cached != nil && cached.turnCount == s.turns.Load() && !engine.IsPast(cached.expiry) {
+	if cached := l.cachedValidity.Load(); cached != nil && cached.callCount == s.moduleCalls.Load() && !engine.IsPast(cached.expiry) {
 		return true
 	}
 	queriedAt := time.Now()
 	return query(s, false, func(now float64) bool {
 		remaining := duration(s.module.Xremaining(l.number, now))
-		l.cachedValidity.Store(&validity{turnCount: s.turns.Load(), expiry: queriedAt.Add(remaining)})
+		l.cachedValidity.Store(&validity{callCount: s.moduleCalls.Load(), expiry: queriedAt.Add(remaining)})
 		return s.module.Xis_held(l.number, now) != 0
 	})
 }
@@ -309,7 +309,7 @@ func (l *lease) Forget() {
 	l.drop(func(now float64) { l.session.module.Xforget(l.number, now) })
 }
 
-// drop gives up the lease's number by this call of the module, unless the module has dropped it before.
+// drop runs call, which makes the module free the lease's number. It does nothing if that number was already freed.
 func (l *lease) drop(call func(now float64)) {
 	if l.isReleased.Swap(true) {
 		return

@@ -43,7 +43,7 @@ func (c *client) Join(leases []engine.Lease) engine.Holding {
 func (s *session) formSet(leases []*lease) *leaseSet {
 	numbers := make([]byte, 4*len(leases))
 	for i, each := range leases {
-		// The module may have given a released lease's number to another one, so that stays 0.
+		// A released lease is passed as 0, since the module may have given its number to another lease.
 		if !each.isReleased.Load() {
 			binary.LittleEndian.PutUint32(numbers[4*i:], uint32(each.number))
 		}
@@ -63,7 +63,7 @@ func (l *leaseSet) Remaining() time.Duration {
 func (l *leaseSet) Check() error {
 	s, cached := l.session, l.cachedValidity.Load()
 	isUnexpired := cached != nil && !engine.IsPast(cached.expiry)
-	if isUnexpired && cached.turnCount == s.turns.Load() {
+	if isUnexpired && cached.callCount == s.moduleCalls.Load() {
 		return nil
 	}
 	queriedAt := time.Now()
@@ -71,9 +71,9 @@ func (l *leaseSet) Check() error {
 		if err := s.readRecord(s.module.Xcheck_set(l.number, now)).err; err != nil {
 			return err
 		}
-		checked := validity{turnCount: s.turns.Load()}
+		checked := validity{callCount: s.moduleCalls.Load()}
 		if isUnexpired {
-			// A new expiry could only be later, and reading it visits every lease.
+			// Keep the cached expiry: the real one can only be later, and computing it visits every lease.
 			checked.expiry = cached.expiry
 		} else {
 			checked.expiry = queriedAt.Add(duration(s.module.Xset_remaining(l.number, now)))

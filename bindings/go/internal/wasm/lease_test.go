@@ -17,7 +17,7 @@ func TestRepeatedChecksOfALeaseDoNotLockTheSession(t *testing.T) {
 	testredis.Must(t, err)
 	held := leases[0]
 
-	// A turn of the session between the first check and the lock invalidates the cache, so the test retries.
+	// A call of the module between the first check and the lock invalidates the cache, so the test retries.
 	testredis.Eventually(t, "a check returns while the session is locked", func() bool {
 		testredis.Must(t, held.Check())
 		s.mutex.Lock()

@@ -48,8 +48,8 @@ func newReaderState() readerState {
 	}
 }
 
-// awaitReadTurn parks the background reader while callers read. It returns false once the connection is closed.
-func (c *connection) awaitReadTurn() bool {
+// yieldToCallers parks the background reader while callers read. It returns false once the connection is closed.
+func (c *connection) yieldToCallers() bool {
 	r := &c.reader
 	r.mutex.Lock()
 	isYieldRequested := r.isYieldRequested

@@ -72,10 +72,11 @@ func decodeFailure(result *record, text []byte) error {
 	}
 }
 
-// handleOutput processes the records of the module's current turn, and sets the timer. The session must be locked.
+// handleOutput processes the records that the module has produced since the last call, and sets the timer. The session
+// must be locked.
 func (s *session) handleOutput() {
-	turn := uint32(s.module.Xturn())
-	wakeAt, from, count := s.readFloat64(turn), s.readUint32(turn+8), s.readUint32(turn+12)
+	output := uint32(s.module.Xturn())
+	wakeAt, from, count := s.readFloat64(output), s.readUint32(output+8), s.readUint32(output+12)
 	end := from + count*recordSize
 	for at := from; at < end; at += recordSize {
 		kind, of := s.readUint32(at+8), s.readUint32(at+12)

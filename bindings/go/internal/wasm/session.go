@@ -28,8 +28,8 @@ type session struct {
 	tls *tls.Config
 	// login is nil without a credentials function.
 	login *engine.Login
-	// turns counts the calls that may have changed the module's state. It grows only while the session is locked.
-	turns atomic.Uint64
+	// moduleCalls counts the calls that may have changed the module's state. It grows only while the session is locked.
+	moduleCalls atomic.Uint64
 
 	// The instance's mutex guards the fields below.
 
@@ -147,7 +147,7 @@ func (s *session) run(call func(now float64)) { s.runFromReader(nil, call) }
 func (s *session) runFromReader(reader *connection, call func(now float64)) {
 	s.mutex.Lock()
 	if !s.ended {
-		s.turn(call)
+		s.callModule(call)
 	}
 	if s.hasCompletedCalls {
 		// A caller that is blocked reading a connection would not notice that its call has completed.
@@ -175,15 +175,15 @@ func (s *session) runFromReader(reader *connection, call func(now float64)) {
 	}
 }
 
-// turn calls the module and processes its records. The session must be locked.
-func (s *session) turn(call func(now float64)) {
+// callModule calls the module and processes its records. The session must be locked.
+func (s *session) callModule(call func(now float64)) {
 	// Only a bug in the module can panic here.
 	defer func() {
 		if bug := recover(); bug != nil {
 			s.end(bug)
 		}
 	}()
-	s.turns.Add(1)
+	s.moduleCalls.Add(1)
 	s.module.Xselect(s.number)
 	if verbosity := logVerbosity.Load(); verbosity != s.logVerbosity {
 		s.logVerbosity = verbosity
@@ -305,7 +305,7 @@ func (s *session) hasEnded() bool {
 // end shuts the session down after a panic in the module. Every pending call fails, and every lease is lost.
 func (s *session) end(bug any) {
 	s.ended = true
-	s.turns.Add(1)
+	s.moduleCalls.Add(1)
 	if s.panic == "" {
 		s.panic = fmt.Sprint(bug)
 	}

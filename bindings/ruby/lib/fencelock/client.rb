@@ -58,7 +58,8 @@ module Fencelock
     end
   end
 
-  # Ruby would take any text for true, also the "false" of an environment variable.
+  # Accepts only a boolean for `danger_accept_unsafe_server`. Any string would count as true, even the "false" of an
+  # environment variable.
   # @api private
   def self.check_danger(accept)
     return if [nil, true, false].include?(accept)
@@ -221,7 +222,8 @@ module Fencelock
       Once.run(lock(name, **options).once(Fencelock.utf8(tick), keep), timeout, job)
     end
 
-    # Runs the block, a periodic job, if it is this host's turn. Returns whether the job ran here; false comes at once.
+    # Runs the block, a periodic job, if it is due and no other host is running it. Returns whether the job ran here;
+    # false comes at once.
     #
     #   client.every("cleanup", 60) { |lease| clean_up(lease.fence) }
     #

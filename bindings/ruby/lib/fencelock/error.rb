@@ -38,7 +38,7 @@ module Fencelock
     def ambiguous? = @ambiguous
   end
 
-  # Marks a {WouldDeadlockError} of a wait that had a timeout, and would otherwise have ended by it.
+  # Marks a {WouldDeadlockError} that ends a wait with a timeout. Without the detection, that wait would have timed out.
   # @api private
   module InPlaceOfTimeout
     def holder = nil
@@ -154,7 +154,7 @@ module Fencelock
   rescue FencelockCalls::CallFailed::Failed => e
     raise Error.of(e.details), cause: nil
   rescue TypeError => e
-    # uniffi's message has the value of the wrong type.
+    # uniffi's message quotes the value that has the wrong type, which may be a URL with a password.
     raise e, Passwords.hide(e.message), cause: e.cause
   end
 

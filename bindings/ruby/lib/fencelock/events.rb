@@ -10,7 +10,7 @@ module Fencelock
     attr_reader :fence
     # The error; nil after a success.
     attr_reader :failure
-    # Whether the caller has this object, so that {Events} forgets it when it is complete.
+    # Whether the waiting caller has a reference to this call. {Events} can then forget the call once it is complete.
     attr_accessor :claimed
 
     def initialize

@@ -9,7 +9,7 @@ module Fencelock
   # `redis` is the program's own client of redis-rb or redis-client, also for a cluster, or a `ConnectionPool` of them.
   # Give a `lease`, or else the lock's `name`, including the client's prefix, and the `fence`.
   #
-  # With {Leases} or an array of leases, the commands run only while all of them hold. {Fenced#run} raises
+  # With {Leases} or an array of leases, the commands run only while all of them are held. {Fenced#run} raises
   # {UnsupportedError} for more than 500 locks, for locks in several slots or on several servers, and with a `mark`.
   #
   # By default, the data must be on the lock's server, in a cluster in its slot, and the commands run while the lease

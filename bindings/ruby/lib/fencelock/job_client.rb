@@ -5,7 +5,8 @@ module Fencelock
   # @api private
   module JobClient
     # Returns the shared client for a target of {Fencelock.connect}. It refuses a Redis client that has selected another
-    # database than its settings name. The replaced gems lock through that client, so in the selected database.
+    # database than its settings name. The replaced gems would lock in the selected database, and fencelock in the named
+    # one.
     def self.for(target)
       return target if Client === target # rubocop:disable Style/CaseEquality -- a pool's wrapper has no `is_a?`
 

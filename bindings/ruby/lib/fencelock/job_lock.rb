@@ -117,7 +117,7 @@ module Fencelock
     # the reservation is confirmed, the lock lasts `push` seconds.
     #
     # `uncommitted` is true if a rollback may still drop the job; {#commit} or {#cancel} must then follow. `replaces` is
-    # the id of a holder that gives way.
+    # the id of a job from which this one may take the lock.
     def enqueue(delay, push = JobReservation::PUSH_TTL, uncommitted: false, replaces: nil)
       return true if @strategy == :while_executing
 
@@ -131,8 +131,9 @@ module Fencelock
       end
     end
 
-    # Calls {#enqueue} again for a job that was refused, unless the holder's job is really in its queue. A job whose
-    # transaction stays open gives way: it may be rolled back, and a second job is better than none.
+    # Calls {#enqueue} again for a job that was refused, unless the holder's job is really in its queue. If the holder's
+    # transaction stays open, this job takes the lock from it: the holder may be rolled back, and a second job is better
+    # than none.
     def enqueue_after_commit_of_holder(delay)
       deadline = Process.clock_gettime(Process::CLOCK_MONOTONIC) + COMMIT_WAIT
       while (holder = holders.first)

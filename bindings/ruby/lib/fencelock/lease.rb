@@ -198,8 +198,8 @@ module Fencelock
       Thread.handle_interrupt(UNINTERRUPTED) { free unless kept? || keep } if @handle_box.first
     end
 
-    # Offers the lease to the caller's transactions, in place of its release. Returns whether one keeps it. A lease that
-    # was lent goes back to its transaction, even if another thread releases it.
+    # Asks the caller's transactions to keep the lease, in place of its release. Returns whether one keeps it. A lease
+    # that was lent goes back to its transaction, even if another thread releases it.
     # @api private
     def keep(transactions = Transactions.current)
       return false unless (transactions || loans.positive?) && @handle_box.first

@@ -72,14 +72,14 @@ module Fencelock
       failure = call && @events.await(call).failure
       raise failure if failure
     ensure
-      # This comes last, as the members learn of the losses that the release finds.
+      # Free the members only after the response, so that each learns of a loss that the release has found.
       Thread.handle_interrupt(UNINTERRUPTED) { free_members } if @has_begun_release
     end
 
     private
 
-    # Ends the watches once the program has released each member from this index on by itself. They would otherwise
-    # keep the set for ever.
+    # Ends the loss watches once the program has released every member from `index` on, one by one. Otherwise the
+    # watches would keep the set from being garbage-collected.
     def stop_watching_after(index)
       index += 1 while @members[index]&.ended?
       return stop_watching if index == @members.size

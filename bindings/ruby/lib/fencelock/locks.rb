@@ -101,8 +101,9 @@ module Fencelock
       join(held, wanted, lent)
     end
 
-    # Replaces the leases in `held` by their set. The last one is that of the first `acquired` lock, and carries the
-    # other acquired ones. `lent` has the borrowed leases by the indexes of their locks.
+    # Replaces the leases in `held` by one LeaseSet. The last lease in `held` belongs to the first of the `acquired`
+    # locks, and its `next` gives the leases of the other ones. `lent` has the borrowed leases by the indexes of their
+    # locks.
     def join(held, acquired, lent)
       Thread.handle_interrupt(UNINTERRUPTED) do
         first = held.last

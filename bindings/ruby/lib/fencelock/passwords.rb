@@ -7,7 +7,8 @@ module Fencelock
     # Matches a login in a URL, also a mistyped one, and the password of a connection string.
     PASSWORD = %r{[:/]/[^:]*:.*@|(password|pwd)\s*=}im
     QUOTED = /"(?:[^"\\]|\\.)*"/m
-    # Matches a password outside of quotes, as in a holder's label. Advice writes the word "password" in its place.
+    # Matches a password outside of quotes, as in a holder's label. The literal word "password" in an error's example
+    # URL is not matched.
     BARE = %r{[:/]/[^\s:/]*:\K(?!password@)\S+(?=@)|(?:password|pwd)=\K\S+}i
 
     # Returns the value, or a placeholder for a text with a password.

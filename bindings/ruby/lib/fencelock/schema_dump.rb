@@ -5,7 +5,7 @@ module Fencelock
   # makes `db:schema:load` fail on a database that has had a lock. The first lock creates a missing schema.
   # @api private
   module SchemaDump
-    # Marks the time of a dump, so that the program's own calls of `schema_names` still list every schema.
+    # Sets a flag while a dump runs, so that the program's own calls of `schema_names` still list every schema.
     module Dumper
       def dump(...)
         Thread.current[:fencelock_dumping] = true

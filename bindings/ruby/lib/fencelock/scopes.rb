@@ -19,7 +19,7 @@ module Fencelock
     Stack = Struct.new(:fiber, :scopes)
 
     class << self
-      # Runs a block that holds these locks by these leases.
+      # Runs a block, and records meanwhile that this fiber holds these locks with these leases.
       def inside(locks, leases)
         scopes = (own_stack || new_stack).scopes
         depth = scopes.size
@@ -57,7 +57,8 @@ module Fencelock
         thread[:fencelock_scopes] = Stack.new(Fiber.current, []).tap { |stack| stacks[stack] = true }
       end
 
-      # A scheduler runs other fibers during a wait. Without one, the wait stops the whole thread.
+      # Returns the scopes that can't go on while this fiber waits. With a scheduler, those are only its own. Without
+      # one, the wait stops all fibers of the thread.
       def stopped_by_wait
         return own_stack&.scopes if Fiber.current_scheduler
 

@@ -21,7 +21,7 @@ module Fencelock
       @transactions = transactions
     end
 
-    # Offers a lease in place of its release. Returns whether a transaction keeps it.
+    # Asks the transactions to keep a lease, in place of its release. Returns whether a transaction keeps it.
     def keep(lease)
       handle = Native.signed(lease.handle)
       keepers = start_keepers

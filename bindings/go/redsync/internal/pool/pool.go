@@ -21,8 +21,8 @@ var FullServerError = errors.New(FullServerReply)
 type Pool struct {
 	// Borrow returns the client for one call, and a function to call at its end.
 	Borrow func() (client *fencelock.Client, done func(), err error)
-	// CheckKeys fails if the program's own client has other keys than the borrowed one, or gives no answer. It is called
-	// between Borrow and done, and is nil if the program gave only a fencelock client.
+	// CheckKeys fails if the program's go-redis client sees other keys than the fencelock client from Borrow, or gives
+	// no answer. It is called between Borrow and done, and is nil if the program gave only a fencelock client.
 	CheckKeys func(ctx context.Context, name string) error
 	// Original is redsync's pool for the same server; nil if the program gave only a fencelock client.
 	Original redis.Pool

@@ -4,8 +4,8 @@ require_relative "queues"
 
 module Fencelock
   module ActiveJobLocks
-    # One enqueue of a job that has reserved its lock. The call of the queue's adapter decides whether the lock stays.
-    # ActiveJob's callbacks can't: they may fail after the job is stored.
+    # One enqueue of a job that has reserved its lock. The lock stays if the queue's adapter stores the job. ActiveJob's
+    # callbacks can't tell that, as they may fail after the job is stored.
     # @api private
     class Enqueue
       # These adapters keep their jobs in the process, so the locks have to end with the process.
@@ -51,7 +51,8 @@ module Fencelock
 
       def of?(id) = id == @lock.id
 
-      # Whether the callbacks have ended without the adapter's call. If it comes later, the job is judged again.
+      # Whether ActiveJob's callbacks have ended before the adapter was called. If the adapter is called later, the job
+      # is checked for a duplicate again.
       def put_off? = @put_off
 
       # Runs ActiveJob's remaining callbacks in the block.

@@ -7,8 +7,9 @@ module Fencelock
   module ActiveJobLocks
     # Manages the lock of one unique job through ActiveJob's callbacks, from its enqueue to the end of its run.
     #
-    # A job that waits for a commit takes its lock only when it reaches its queue. Before that, a rollback could drop it
-    # after it has refused an equal job, and the job that refuses it could finish without seeing the transaction's rows.
+    # A job that waits for a commit takes its lock only when it reaches its queue. Taking the lock earlier could lose
+    # work in two ways. The job could refuse a duplicate, and then be rolled back itself. Or it could be refused for an
+    # equal job that finishes without seeing the transaction's rows.
     # @api private
     class LockLifecycle
       # The jobs of this thread that `Sidekiq.transactional_push!` holds back, by their id.
@@ -130,7 +131,8 @@ module Fencelock
         end
       end
 
-      # Raises no conflict, as an error after the commit would make Rails drop the transaction's other jobs.
+      # Returns whether the job may enter its queue after the commit. A conflict raises nothing, as an error after the
+      # commit would make Rails drop the transaction's other jobs.
       def admit_after_commit
         return true if (accepted? || !@watch&.repeated?) && acquire
 
@@ -157,7 +159,8 @@ module Fencelock
         false
       end
 
-      # Whether a copy of the job may wait for a run that succeeds. Sidekiq makes a copy only of a run that it aborts.
+      # Whether the queue may deliver a copy of the job during a run that goes on to succeed. Sidekiq never does: it
+      # requeues only a run that it aborts.
       def redelivers? = lock.excludes_other_runs? && @job.class.queue_adapter_name != "sidekiq"
 
       def perform_once

@@ -28,7 +28,7 @@ module Fencelock
         marker = @lock.client.lock(@marker, group: "jobs", ttl: JobLock::HANDOVER_WAIT, renew: false)
         marker.for_drop_in.try_acquire&.abandon_to_token
       rescue Fencelock::Error => e
-        # Raising would make the finished job run again, too.
+        # Only log the failure. An error would make the queue retry the job that has just succeeded.
         Fencelock.logger.warn("a redelivered copy of job #{@lock.id} may run again: #{e.message}")
       end
     end

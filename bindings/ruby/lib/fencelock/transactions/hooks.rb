@@ -19,7 +19,8 @@ module Fencelock
 
       # Extends Active Record's transactions.
       module Transaction
-        # After a `throw` from a callback, as by older versions of Timeout, neither `commit` nor `rollback` follows.
+        # Releases the locks if a `before_commit` callback doesn't return. After a `throw`, as by older versions of
+        # Timeout, Active Record calls neither `commit` nor `rollback`.
         def before_commit_records
           super
           has_passed = true

@@ -42,7 +42,8 @@ module Fencelock
 
       def job_done?(lease) = @jobs[lease]&.all? { |state| state.committed? || !state.finalized? }
 
-      # Keeps the finished jobs from being marked as done, also by other databases, whose keepers share the arrays.
+      # Keeps the finished jobs from being marked as done. The keepers of other databases share these arrays, so they
+      # don't mark the jobs either.
       def undo_jobs
         @jobs.each_value { |states| states << ::ActiveRecord::ConnectionAdapters::TransactionState.new(:rolledback) }
       end

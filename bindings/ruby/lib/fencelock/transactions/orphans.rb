@@ -28,7 +28,8 @@ module Fencelock
 
         def start_thread
           @keepers.clear
-          # A new thread inherits its creator's mask, with which the exit of the process could not end it.
+          # Allow interrupts. A new thread inherits its creator's interrupt mask, which would keep it from ending when
+          # the process exits.
           @thread = Thread.new { Thread.handle_interrupt(Object => :immediate) { serve } }
           @thread.name = "fencelock-transactions"
         rescue ThreadError

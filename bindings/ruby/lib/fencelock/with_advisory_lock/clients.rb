@@ -3,7 +3,8 @@
 module Fencelock
   module AdvisoryLocks
     # The clients of the models' databases. A program may connect to its tenant's database for each request, and can
-    # close only Active Record's connections. So a client is closed once it is idle, not recent, and its pool is closed.
+    # close only Active Record's connections. So an idle client is closed once Active Record has closed its pool, unless
+    # it is among the most recently used.
     # @api private
     module Clients
       # How many idle clients stay connected although Active Record has left their databases.
@@ -11,7 +12,7 @@ module Fencelock
 
       # A client, the pool of its last call, and the number of its running calls.
       Entry = Struct.new(:client, :pool, :calls) do
-        # A lock with `transaction: true` outlasts its call.
+        # Having no running call is not enough, as a lock with `transaction: true` outlasts its call.
         def idle?
           calls.zero? && (pool.discarded? || !pool.connected?) &&
             !Fencelock.call_uniffi { FencelockCalls.has_leases(client.handle) }

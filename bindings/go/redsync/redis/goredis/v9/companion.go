@@ -23,7 +23,8 @@ type companion struct {
 	// calls counts the running calls that use the client. companionsMutex guards it.
 	calls int
 	keys  dropin.KeyCheck
-	// pinged is closed after the companion's ping. A probe beside it would open a second connection, without the SELECT.
+	// pinged is closed after the companion's ping. The check of the keys waits for that. During the ping, the pool
+	// would give the check a new connection, which lacks the program's SELECT.
 	pinged chan struct{}
 	// checkNow asks the companion to check at once whether it can close.
 	checkNow chan struct{}
@@ -75,7 +76,8 @@ func checkKeys(ctx context.Context, delegate redis.UniversalClient, name string)
 	return c.keys.Verify(ctx, name)
 }
 
-// settingsOf returns a plain client's options, for which goredisfencelock.Connect sends no command.
+// settingsOf returns the options of a plain client, and any other client unchanged. Given only options,
+// goredisfencelock.Connect doesn't ask the server for the selected database.
 func settingsOf(delegate redis.UniversalClient) any {
 	if plain, isPlain := delegate.(*redis.Client); isPlain && plain != nil {
 		return plain.Options()

@@ -5,14 +5,14 @@ import kotlinx.coroutines.withContext
 import kotlin.coroutines.intrinsics.suspendCoroutineUninterceptedOrReturn
 import kotlin.coroutines.jvm.internal.CoroutineStackFrame
 
-/** Gives an exception that another thread has made the stack trace of this thread, which shows the program's call. */
+/** Replaces the stack trace of an exception from another thread by this thread's, which shows the program's call. */
 internal fun <E : Throwable> E.withCallerFrames(): E = apply { if (this is FencelockException) fillInStackTrace() }
 
 /** The stack trace of a call that returns a future. The caller has moved on by the time that the future fails. */
 internal class CallSite {
     private val trace = Throwable()
 
-    /** Gives an exception that another thread has made the stack trace of the call. */
+    /** Replaces the stack trace of an exception from another thread by that of the call. */
     fun <E : Throwable> addTo(failure: E): E = failure.also { it.stackTrace = trace.stackTrace }
 }
 

@@ -95,8 +95,9 @@ public object Fencelock {
         Fenced(senderOf(redis), lease::handle, lease.name, lease.fence)
 
     /**
-     * As the other `fenced`, for commands that Redis runs only while all of these leases hold. [Fenced.run] throws an
-     * [UnsupportedException] for more than 500 locks, for locks in several slots or on several servers, and with a mark.
+     * As the other `fenced`, for commands that Redis runs only while all of these leases are held. [Fenced.run] throws
+     * an [UnsupportedException] for more than 500 locks, for locks in several slots or on several servers, and with a
+     * mark.
      */
     @JvmStatic
     public fun fenced(redis: Any?, leases: Leases): Fenced =
@@ -202,7 +203,8 @@ public open class Client internal constructor(internal val handle: Long, interna
     public fun lockAll(vararg names: String): Locks = Locks(names.map { lock(it) })
 
     /**
-     * Combines names, which get the default options, or locks. A `Set` of names has no duplicates, which are refused.
+     * Combines names, which get the default options, or locks. Duplicates are refused, so pass a `Set` if names may
+     * repeat.
      *
      * @throws InvalidArgumentException for an element that is neither a `String` nor a [Lock]
      */

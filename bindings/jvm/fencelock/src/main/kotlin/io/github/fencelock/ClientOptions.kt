@@ -43,7 +43,7 @@ public class ClientOptions private constructor(
      * no TTL.
      */
     public fun recoveryPause(pause: Duration): ClientOptions = with {
-        // Only zero may turn the pause off, so no other time is rounded to it.
+        // Zero turns the pause off, so a negative or very short time must not be rounded to zero.
         copy(recoveryPause = if (pause.isNegative) -1 else wholeMillis(pause).coerceAtLeast(if (pause.isZero) 0 else 1))
     }
 

@@ -195,7 +195,10 @@ private class Validity(private val since: Long, private val millis: Long) {
  * those of another process: holding the same name through another table doesn't let a thread reenter them.
  */
 public class Holds {
-    /** A thread's table ends with the thread. Its leases are then garbage-collected: only a drop-in's expire. */
+    /**
+     * A thread's table ends with the thread. Its leases are then garbage-collected. A drop-in's lease then expires, and
+     * any other stays held until its client closes.
+     */
     private val tables = ThreadLocal<Table?>()
 
     private class Table : HashMap<Pair<Client, String>, ThreadHold>() {

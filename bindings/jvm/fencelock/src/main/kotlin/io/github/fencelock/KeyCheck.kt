@@ -52,7 +52,8 @@ public class KeyCheck(redis: Any, private val client: Client) {
         } catch (_: DeniedException) {
             return null
         }
-        // A mock has written nothing, and a server may have lost the key. Otherwise this write fails.
+        // fencelock has not found the probe. If a second write finds it, the two clients see different keys. Otherwise
+        // the Redis client is a mock, or the server has lost the probe, which proves nothing.
         return if (keys.writeIfAbsent(key, token) == false) false else null
     }
 }

@@ -62,7 +62,9 @@ public class Lease internal constructor(
     internal var wasKept = false
         private set
 
-    /** The last run of this lease's job. The server can't tell of it before the commit of its transaction. */
+    /**
+     * The last finished run of this lease's job. The server has no done marker for it until its transaction commits.
+     */
     @Volatile
     internal var finishedJob: FinishedJob? = null
 
@@ -291,13 +293,14 @@ public class Lease internal constructor(
     /** Releases a lease that a transaction has kept until its end. */
     internal fun releaseNow() = awaitReleaseBlocking(requestRelease(mayBlock(), isScopeEnd = false))
 
-    /** Returns a lent lease that has not reached the program to its transactions. */
+    /** Gives the lease back to the transactions that have lent it, when the program never received it. */
     internal fun giveBack() {
         if (!keepIn(emptyList())) releaseNoWait()
     }
 
     /**
-     * Offers the release to these transactions, and to those that have lent the lease. Returns whether it stays held.
+     * Asks these transactions, and those that have lent the lease, to keep it in place of a release. Returns whether
+     * one keeps it.
      *
      * @throws NotHeldException if a transaction keeps the lease, and the program has released it before
      */
@@ -358,7 +361,7 @@ public class Lease internal constructor(
         joined: List<SpringTransaction> = joinedTransactions(),
     ): Long? = if (keepIn(joined)) null else requestRelease(mayBlock, isScopeEnd)
 
-    /** As [beginRelease], whatever transaction is open. */
+    /** Starts the release as [beginRelease] does, but lets no transaction keep the lease. */
     private fun requestRelease(mayBlock: Boolean, isScopeEnd: Boolean): Long? {
         val (handle, callId) = state.take() to client.events.nextCallId()
         if (handle == 0L) throw releasedBefore(name).toException()
@@ -399,7 +402,8 @@ private class LeaseState(handle: Long, private val isDropIn: Boolean) : Runnable
     override fun run() {
         val forgotten = take()
         if (forgotten == 0L) return
-        // Another library's lock expires if its holder is gone. Under our own, the program may still be working.
+        // A drop-in's lock expires when its holder is gone, as in the replaced library. Any other lease stays renewed,
+        // as the program may still be working under it.
         if (isDropIn) {
             Native.fencelock_lease_abandon(forgotten, null)
         } else {

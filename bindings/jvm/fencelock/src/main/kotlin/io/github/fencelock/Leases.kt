@@ -127,8 +127,8 @@ public class Leases internal constructor(private val leases: List<Lease>) :
     }
 
     /**
-     * Ends the watches once the program has ended each lease from this index on by itself. They would otherwise keep
-     * the set for ever.
+     * Ends the loss watches once the program has ended every lease from `index` on, one by one. Otherwise the watches
+     * would keep the set from being garbage-collected.
      */
     private fun stopWatchingAfter(index: Int) {
         val open = (index until size).firstOrNull { leases[it].handle != 0L } ?: return stopWatching()
@@ -138,7 +138,7 @@ public class Leases internal constructor(private val leases: List<Lease>) :
     private fun stopWatching() = generateSequence(watches::poll).forEach(events::forget)
 
     private suspend fun awaitRelease(isScopeEnd: Boolean) {
-        // A cancellation must reach only a copy, as the future itself frees the handles of the leases.
+        // Await a copy of the future. Cancelling the original would skip its callback that frees the leases' handles.
         beginRelease(false, isScopeEnd).copy().await()?.let { throw it.withCallerFrames() }
     }
 
@@ -173,7 +173,7 @@ public class Leases internal constructor(private val leases: List<Lease>) :
         return Leases(unkept).requestRelease(mayBlock, isScopeEnd).thenApply { failure ?: it }
     }
 
-    /** As [beginRelease], whatever transaction is open. */
+    /** Starts the release as [beginRelease] does, but lets no transaction keep a lease. */
     private fun requestRelease(mayBlock: Boolean, isScopeEnd: Boolean): CompletableFuture<FencelockException?> {
         val callId = events.nextCallId()
         val done = IntArray(1)

@@ -162,7 +162,10 @@ public class Lock private constructor(
         Lock(client, name, options) { sharedOptions(options, outage = 0) }
     }
 
-    /** Makes this lock a drop-in's. Spring Integration's registry calls it, as `internal` hides it only from Kotlin. */
+    /**
+     * Marks this lock as a drop-in's. Spring Integration's registry can call this, as it is written in Java, which
+     * ignores `internal`.
+     */
     @JvmName("asDropIn")
     internal fun asDropIn(): Lock = with { copy(dropIn = true) }
 

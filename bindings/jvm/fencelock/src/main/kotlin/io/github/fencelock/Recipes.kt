@@ -215,7 +215,10 @@ private fun Lock.runJob(lease: Lease, job: Job): Boolean {
     return true
 }
 
-/** Leaves the mark of a finished job to the commits of this thread's transactions. Returns false if there are none. */
+/**
+ * Postpones a finished job's done marker until this thread's transactions have committed. Returns false if there are
+ * none.
+ */
 private fun Lock.postponeMark(lease: Lease): Boolean {
     val joined = if (followsTransactions) joinedTransactions() else emptyList()
     val job = FinishedJob(lease, joined.size)

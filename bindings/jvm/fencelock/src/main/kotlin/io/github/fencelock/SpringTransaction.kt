@@ -15,10 +15,10 @@ import java.util.concurrent.ConcurrentLinkedDeque
  * A transaction of Spring on this thread. A call of fencelock finds the current one by itself. The Spring Boot starter
  * also reports each transaction of a manager bean, as only a manager knows its resource and the moment of its commit.
  *
- * The class is loaded only if spring-tx is there. The starter can call it, as `internal` hides it only from Kotlin.
+ * The class is loaded only if spring-tx is there. The starter can use it, as Java ignores `internal`.
  */
 internal class SpringTransaction private constructor(
-    /** This and [status] are null unless the starter has reported the transaction's begin. */
+    /** The transaction's manager. It and [status] are null unless the starter has reported the transaction's begin. */
     private val manager: Any?,
     private val status: TransactionStatus?,
 ) {
@@ -30,10 +30,15 @@ internal class SpringTransaction private constructor(
     /** The holder of the transaction's connection or session; null if it is unknown, or there is none, as with JTA. */
     private val resource = boundResource(manager)
 
-    /** In a container's JTA transaction, Spring calls `afterCommit` before the real commit. */
+    /**
+     * Whether this may be a container's JTA transaction, in which Spring calls `afterCommit` before the real commit.
+     */
     private val mayBeOfContainer = manager == null && activeHolders().isEmpty()
 
-    /** Whether Spring's synchronizations are this transaction's. Another manager's transaction also replaces them. */
+    /**
+     * Whether the thread's current synchronizations are this transaction's. They are not while it is suspended, or
+     * while another manager's transaction runs inside it.
+     */
     @Volatile
     private var isCurrent = false
 
@@ -71,7 +76,10 @@ internal class SpringTransaction private constructor(
     @Volatile
     var leasesAround: List<Lease> = emptyList()
 
-    /** Refuses an acquire in a hook of this finished transaction that would never end, or whose method joins it. */
+    /**
+     * Checks an acquire in a hook of this finished transaction. It is refused if it would wait for a `@Locked` method
+     * of this thread, or if its own `@Locked` method would join the finished transaction.
+     */
     fun checkAcquireInHook(lock: Lock, isJoined: Boolean) {
         // A lease that a transaction keeps can be lent, and a wait for it has a default timeout.
         if (leasesAround.any { it.isOf(lock) && it.isHeld && !it.wasKept }) {
@@ -131,11 +139,17 @@ internal class SpringTransaction private constructor(
         // Two managers of one DataSource share their transactions, so the resource decides.
         if (resource == null) isCurrent && !isOver && other === manager else resource === boundResource(other)
 
-    /** Its priority frees the locks before any hook or listener of the program runs. */
+    /**
+     * Frees the locks at the transaction's end. It has the highest priority, so it runs before the program's hooks and
+     * listeners.
+     */
     private inner class FirstHook :
         TransactionSynchronization,
         PriorityOrdered {
-        /** A listener's call of a joining method looks like a transaction of its own, but commits nothing. */
+        /**
+         * Whether Spring has reported a commit although the database's transaction is still open. That happens if a
+         * listener calls a method that joins the finished transaction.
+         */
         private var hasCommittedNothing = false
 
         override fun getOrder() = Ordered.HIGHEST_PRECEDENCE
@@ -173,7 +187,10 @@ internal class SpringTransaction private constructor(
         }
     }
 
-    /** Checks the leases if no manager reports the commit. The default order is the last one. */
+    /**
+     * Checks the leases before a commit that no manager reports. It has no order, so Spring runs it after the ordered
+     * hooks.
+     */
     private inner class LastHook : TransactionSynchronization {
         override fun beforeCommit(readOnly: Boolean) = prepareCommit()
     }
@@ -256,7 +273,10 @@ internal class SpringTransaction private constructor(
 
         private fun activeHolders() = TransactionSynchronizationManager.getResourceMap().values.filter(::isActive)
 
-        /** Asks the holder of a connection or session what Spring's own managers ask it. Under JTA, all say no. */
+        /**
+         * Whether the holder of a connection or session is in a transaction, by the test that Spring's own managers
+         * use. It is always false under JTA.
+         */
         private fun isActive(holder: Any) =
             runCatching { holder.callIfPresent("isTransactionActive") }.getOrNull() == true
     }

@@ -1,8 +1,8 @@
 package io.github.fencelock
 
 /**
- * Transactions that can't end before a call returns, and whose writes that call does not see. They share no lease with
- * it.
+ * The transactions that are suspended during a call. They can't end before the call returns, and the call doesn't see
+ * their writes, so they lend it no lease.
  */
 internal class SuspendedTransactions(suspended: List<SpringTransaction>) {
     private val keepers = suspended.mapNotNull { it.keptIfAny }
@@ -11,7 +11,8 @@ internal class SuspendedTransactions(suspended: List<SpringTransaction>) {
     fun checkNoneBlocks(lock: Lock) {
         if (keepers.isEmpty()) return
         val canServe = canServe(lock) ?: return
-        // A lease that can't serve a writer is a reader's or a slot's, beside which the server may grant another.
+        // If the kept lease matches this request but not an exclusive one, it is a read lock or a semaphore's slot. The
+        // server can then grant another lease beside it.
         if (canServe && canServe(lock.client.lock(lock.name)) == false) return
         throw WouldDeadlockException(
             "a suspended transaction of this thread keeps the lock \"${printable(lock.name)}\" until it ends, so the " +

@@ -177,7 +177,8 @@ public class ThreadLock internal constructor(
     @OptIn(InternalFencelockApi::class)
     private fun acquire(timeout: Long, expiry: Duration?, isInterruptible: Boolean): ThreadHold? {
         if (expiry != null) lock.checkCanExpire("use the option maxHold")
-        // A transaction can keep only a lease, so a lock with a lease time is one until that transaction ends.
+        // A transaction can keep only a `Lease`. So a lock with a lease time is held as a `Lease` until that
+        // transaction ends, and gets its fixed expiry then.
         val keeper = if (expiry != null && lock.followsTransactions) joinedTransactions().lastOrNull() else null
         val wanted = when {
             expiry == null -> lock.withFullFirstAttempt

@@ -84,7 +84,10 @@ internal class Transaction {
         }
     }
 
-    /** An exception would make a commit look failed, and the program would repeat its work. */
+    /**
+     * Runs an action, and only logs its failure. An exception would make a commit look failed, and the program would
+     * repeat its work.
+     */
     private fun loggingFailure(what: String, action: () -> Unit) {
         try {
             action()

@@ -24,7 +24,7 @@ public final class CurrentLease {
       return grant.lease();
     }
 
-    /** False in the hooks of the method's own transaction. */
+    /** Whether the call still holds its lock. It doesn't in the hooks that follow the method's own transaction. */
     boolean holdsLock() {
       return own == null || !own.hasEnded();
     }
@@ -66,7 +66,7 @@ public final class CurrentLease {
     return Stream.iterate(INNERMOST.get(), Objects::nonNull, Call::outer).map(Call::lease).toList();
   }
 
-  /** Returns what ends the lock of the innermost locked method before that returns; null if nothing does. */
+  /** Returns the innermost locked method's own transaction, whose end releases the lock; null if there is none. */
   static OwnTransaction ownTransaction() {
     return exists() ? INNERMOST.get().own() : null;
   }

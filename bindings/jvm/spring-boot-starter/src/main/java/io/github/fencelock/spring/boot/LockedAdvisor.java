@@ -85,7 +85,7 @@ final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
       }
       return proceed(call, method, outer, null);
     }
-    // The work of a future may outlast the transaction.
+    // A future's work may outlast the method's transaction, so the end of that transaction must not release the lock.
     OwnTransaction own = HAS_TRANSACTIONS && !method.returnsAsyncFuture ? JoinedTransactions.own(call, this) : null;
     Lease lease = method.acquire(client(), name, HAS_TRANSACTIONS ? JoinedTransactions.all(call, this) : List.of());
     // A method that throws may have written too, and its caller may still commit.

@@ -35,7 +35,7 @@ final class OwnTransaction {
     try {
       lease.closeIn(joined);
     } catch (RuntimeException failure) {
-      // Thrown here, the failure would make Spring skip the program's hooks.
+      // The failure is thrown later. If it were thrown here, Spring would skip the program's hooks.
       releaseFailure = failure;
     }
   }

@@ -75,7 +75,8 @@ final class TransactionWatcher implements BeanPostProcessor, PriorityOrdered {
           }
         }
       } else if (joined() != null) {
-        // Synchronizations hear of savepoints only since Spring 6.2, and not of those of an outer manager.
+        // Record the savepoint here, as Spring reports savepoints to synchronizations only since 6.2, and never those
+        // of an outer manager.
         joined().markSavepoint(status);
       }
     }
@@ -87,7 +88,8 @@ final class TransactionWatcher implements BeanPostProcessor, PriorityOrdered {
         return;
       }
       SpringTransaction ending = SpringTransaction.of(status);
-      // JPA would flush within the commit, where it may wait long for a row after the last check.
+      // Flush now. Otherwise JPA flushes during the commit, after the last check of the leases, and may wait long for a
+      // row.
       if ((CurrentLease.exists() || keptBy(ending) != null) && !status.isReadOnly() && !status.isRollbackOnly()) {
         status.flush();
       }
