@@ -13,13 +13,14 @@ from pathlib import Path
 
 import pytest
 from pages import ROOT, marked
-from programs import PYTHON, ExitError, build, interrupt_worker, run
+from programs import PYTHON, ExitError, build, interrupt_worker, run, rust_program
 
 C = ROOT / "bindings/c"
 INSTALL = ROOT / "scripts/install/c-library.sh"
 VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 MAJOR, MINOR = map(int, VERSION.split(".")[:2])
 CLAIMED = {f"examples/{name}" for name in marked("examples/") if name.endswith((".c", ".cpp"))}
+CLAIMED.add("readme/lock.c")
 # This example runs until it is stopped.
 WORKER = "examples/stopping.c"
 # The examples that a page shows or links to.
@@ -117,6 +118,19 @@ def test_first_example_is_clean_under_valgrind(
             raise
     assert "ERROR SUMMARY: 0 errors" in output
     assert "suppressed: 0 from 0" not in output
+
+
+def test_readme_example_works_only_under_its_lock(
+    prefix: Prefix, redis_url: str, tmp_path: Path
+) -> None:
+    source = tmp_path / "lock.c"
+    # The example makes a single attempt, so that it doesn't wait for the taken lock below.
+    source.write_text(marked()["readme/lock.c"].replace("5000", "0"))
+    program = prefix.compile(source, tmp_path, *prefix.pkg_config("--libs"))
+    assert prefix.run(redis_url, program) == "paying the invoice\n"
+    with pytest.raises(ExitError, match='lock "invoice-17"') as failure:
+        prefix.run(redis_url, rust_program("fencelock"), "run", "invoice-17", "--", program)
+    assert "paying" not in str(failure.value)
 
 
 def test_a_length_from_sizeof_is_reported_without_a_log(prefix: Prefix, tmp_path: Path) -> None:

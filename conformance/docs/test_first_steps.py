@@ -129,10 +129,9 @@ def test_command_shows_who_holds_a_stuck_lock(terminal: OpenTerminal, redis_url:
     ben.wait_for_lock()
 
 
-def test_readme_example_reports_a_taken_lock(redis_url: str) -> None:
-    code = replace_once(
-        examples_of("README.md")[0].code, f'"{LOCAL_REDIS}"', f'"{redis_url}", blocking_timeout=0'
-    )
+def test_readme_script_reports_a_taken_lock(redis_url: str) -> None:
+    (script,) = (one.code for one in examples_of("README.md") if "DistributedLock" in one.code)
+    code = replace_once(script, f'"{LOCAL_REDIS}"', f'"{redis_url}", blocking_timeout=0')
     with fencelock.connect(redis_url) as client, client.lock("invoice-17", ttl=300):
         assert run([*PYTHON, "-c", code]) == "the lock was still taken after 8 s\n"
 

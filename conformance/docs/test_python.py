@@ -62,6 +62,7 @@ def test_example_runs(
 def test_readme_example_runs_on_zookeeper(
     example: Example, zookeeper_url: str, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
+    # An example either names its store, or reads FENCELOCK_URL.
     code, urls = URLS["redis_url"].subn(zookeeper_url, example.code)
-    assert urls == 1
+    assert urls == 1 or "connect()" in code
     run_example(replace(example, code=code), zookeeper_url, tmp_path, request)
