@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use super::pem_error::{contains, pem_error};
 use super::{MAX_PEM_BYTES, Pem, PemSource, TlsOptions, TlsVersion, check_pem_size};
 use crate::base::error::{Error, ErrorKind, Result};
+use crate::base::file_text;
 use crate::base::platform::Platform;
 
 /// Which certificates are trusted. The CAs are those of `tls_ca`, or else the system's.
@@ -164,5 +165,5 @@ fn read_pem(platform: &Platform, option: &str, wanted: &str, pem: &Pem) -> Resul
         };
         return Err(pem_error(&text, &place, wanted));
     }
-    Ok(text)
+    Ok(file_text::decode(&text).text.into_owned().into_bytes())
 }

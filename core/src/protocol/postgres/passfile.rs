@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use crate::base::error::{Error, ErrorKind, Result};
+use crate::base::file_text;
 use crate::base::platform::Platform;
 
 /// The longest file that is read, in bytes.
@@ -47,12 +48,12 @@ pub(super) fn find(platform: &Platform, path: Option<&Path>, wanted: [&str; 4]) 
     }
     let bytes =
         (platform.read)(path, MAX_BYTES).map_err(|why| unreadable(io::Error::other(why)))?;
-    search(&String::from_utf8_lossy(&bytes), wanted)
+    search(&file_text::decode(&bytes).text, wanted)
         .ok_or_else(|| missing(format!("{shown} has no line for it")))
 }
 
 fn search(text: &str, wanted: [&str; 4]) -> Option<String> {
-    let lines = text.trim_start_matches('\u{feff}').lines().map(|line| line.trim_end_matches('\r'));
+    let lines = text.lines().map(|line| line.trim_end_matches('\r'));
     lines.filter(|line| !line.starts_with('#')).map(fields).find_map(|fields| {
         let fits = |(field, wanted): (&String, &&str)| field == "*" || field == wanted;
         let password = fields.get(4).filter(|_| is_for_host(&fields[0], wanted[0]));

@@ -4,12 +4,27 @@ use fencelock_testserver::{Session, TestBouncer};
 
 use super::{Stage, connect};
 use crate::several::{self, held, release, set};
+use crate::shared_sets;
 
 #[test]
 fn a_set_waits_in_name_order() {
     let stage = Stage::new();
     several::assert_waits_in_name_order(&stage.server.url());
     several::assert_waits_in_name_order(&TestBouncer::start(&stage.server, "transaction").url());
+}
+
+#[test]
+fn sets_of_readers_and_slots_keep_the_rules_of_sets() {
+    let stage = Stage::new();
+    for assert in [
+        shared_sets::assert_mixed_set_waits_in_name_order,
+        shared_sets::assert_readers_pass_no_waiting_writer,
+        shared_sets::assert_permits_are_taken_together_or_not_at_all,
+        shared_sets::assert_error_names_the_lock_in_another_mode,
+    ] {
+        assert(&stage.server.url());
+        stage.session().run("TRUNCATE fencelock.lock, fencelock.sharer, fencelock.waiter");
+    }
 }
 
 #[test]

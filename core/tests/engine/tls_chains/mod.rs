@@ -298,7 +298,7 @@ fn where_fencelock_is_stricter_and_what_errors_say() {
     let root = lab.root(&format!("{CA} -sha1"));
     lab.compare(&[&root], &[], &lab.servers(&root));
     let weak = ["-sha1", &format!("{NAME} -sha1")].map(|recipe| lab.server(&root, recipe));
-    lab.compare_for(HOST, Stricter("SHA-256 or stronger"), &[&root], &[], &weak);
+    lab.compare_for(HOST, Stricter("sign with SHA-256 or SHA-384"), &[&root], &[], &weak);
     for (key, kind, words) in [
         ("short", "rsa:1024", "fewer than 2048 bits"),
         ("p521", "ec -pkeyopt ec_paramgen_curve:P-521", "algorithm that fencelock lacks"),

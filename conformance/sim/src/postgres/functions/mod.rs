@@ -140,8 +140,12 @@ impl<'a> Transaction<'a> {
         self.now + ttl * 1_000
     }
 
+    /// PostgreSQL drops a notification that its transaction has sent before.
     fn notify(&mut self, client: &str, text: String) {
-        self.notifications.push((format!("fl_{client}"), text));
+        let notification = (format!("fl_{client}"), text);
+        if !self.notifications.contains(&notification) {
+            self.notifications.push(notification);
+        }
     }
 }
 

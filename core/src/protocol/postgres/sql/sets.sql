@@ -125,7 +125,7 @@ BEGIN
             WHERE m.name = w.l ORDER BY m.fence DESC LIMIT 1) k
         LEFT JOIN LATERAL (
             SELECT m.ctid, m.fence, m.until, m.ttl FROM fencelock.sharer m WHERE length(w.t) > 26 AND m.token = w.t LIMIT 1) s ON true
-        WHERE k.waiting = 0 AND (k.token = w.t AND k.fence = w.f AND k.until > now OR s.until > now AND NOT is_paused);
+        WHERE NOT is_paused AND k.waiting = 0 AND (k.token = w.t AND k.fence = w.f AND k.until > now OR s.until > now);
     BEGIN
         IF owned IS NOT NULL THEN PERFORM fencelock.vacate_owners(owned); END IF;
         IF sharers IS NOT NULL THEN PERFORM fencelock.vacate_sharers(sharers, sharer_fences, shared); END IF;
