@@ -23,6 +23,8 @@ fn prepared() -> (Stage, Session) {
     let stage = Stage::with(&["autovacuum=off"]);
     drop(stage.client());
     let mut session = stage.session();
+    // A client makes these settings for its session.
+    session.run("SET enable_seqscan = off; SET plan_cache_mode = force_generic_plan");
     session.run(CALLS);
     session.run("SELECT fencelock.use(30000)");
     (stage, session)

@@ -49,9 +49,8 @@ CREATE OR REPLACE FUNCTION fencelock.version(OUT version integer, OUT oldest int
 --@parts
 
 -- The tables are small but full of dead rows, so the planner's estimates mislead it. These settings fix the plans.
-FOREACH call IN ARRAY ARRAY['acquire', 'release', 'check'] LOOP
-    EXECUTE concat('ALTER FUNCTION fencelock.', call, ' SET enable_seqscan = off SET plan_cache_mode = force_generic_plan');
-END LOOP;
+-- acquire() and release() rely on those of the client's session, as their own would add a twentieth to the cost of a pair.
+ALTER FUNCTION fencelock.check SET enable_seqscan = off SET plan_cache_mode = force_generic_plan;
 FOREACH call IN ARRAY ARRAY['contend', 'poll', 'hand_on', 'cancel', 'extend', 'reclaim', 'force_release', 'use', 'inspect', 'names',
     'waiters', 'tidy', 'done', 'adopt', 'acquire_set', 'release_set']
 LOOP
