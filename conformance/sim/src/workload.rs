@@ -188,6 +188,7 @@ impl Task {
         if is_set {
             // Short holds leave the locks of a set free often enough.
             task.hold /= 4;
+            task.settings.shared = plan.has(Feature::Readers) && rng.one_in(2);
         } else if uses(rng, Feature::Readers, 4) {
             (task.names[0], task.settings.shared) = ("catalog".into(), !rng.one_in(3));
         } else if uses(rng, Feature::Slots, slots_one_in) {

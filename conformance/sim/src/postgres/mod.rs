@@ -95,6 +95,9 @@ impl Postgres {
                     if *call.function == *"acquire_set" {
                         count_set(&call, io);
                     }
+                    if *call.function == *"flush" {
+                        io.tally.count("group commit: a flush");
+                    }
                     if *call.function == *"use" {
                         self.report_pause(io);
                     }
