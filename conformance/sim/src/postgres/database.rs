@@ -45,8 +45,6 @@ pub struct Commit {
     pub notifications: Vec<(String, String)>,
     /// Whether the commit waits for the disk.
     pub is_durable: bool,
-    /// Whether `defer()` would leave that wait to a flush.
-    pub can_be_deferred: bool,
 }
 
 /// Why a call has changed nothing.
@@ -80,18 +78,12 @@ impl Database {
     ) -> Result<Commit, Abort> {
         let mut transaction = Transaction::begin(self, pid, now);
         let rows = transaction.run(function, values)?;
-        let Transaction { tables, boot, notifications, is_durable, has_told_waiter, .. } =
-            transaction;
+        let Transaction { tables, boot, notifications, is_durable, .. } = transaction;
         if tables != *self.tables {
             self.tables = Rc::new(tables);
         }
         self.boot = boot;
-        Ok(Commit {
-            rows,
-            notifications,
-            is_durable,
-            can_be_deferred: is_durable && !has_told_waiter,
-        })
+        Ok(Commit { rows, notifications, is_durable })
     }
 
     /// Calls `check` in a transaction that stays open. Returns false if the call fails.

@@ -40,6 +40,8 @@ pub(super) struct Session {
     has_failed: bool,
     /// Whether the last call has left its wait for the disk to a flush.
     has_deferred: bool,
+    /// Whether any call has done that since the last flush.
+    owes_flush: bool,
     pub(super) running: Option<Running>,
 }
 
@@ -225,13 +227,15 @@ impl Session {
             Running { since: now, starts, wakes: starts }
         });
         running.wakes = running.starts;
+        let is_flush = &*function == "flush";
+        let values = if is_flush { vec![Some(self.owes_flush.to_string())] } else { values };
         let clock = server.clock(now);
         let outcome = (now >= running.starts)
             .then(|| server.database.call(&function, &values, self.pid, clock));
         let mut call = Call { function, values, rows: None, notifications: Vec::new() };
         match outcome {
             Some(Ok(commit)) => {
-                self.commit(server, &commit, now);
+                self.commit(server, &commit, is_flush, now);
                 let is_lost = now < server.faults.late_errors_until && server.rng.one_in(4);
                 if !is_lost || server.rng.one_in(2) {
                     self.output.rows(&commit.rows);
@@ -267,9 +271,10 @@ impl Session {
         }
     }
 
-    fn commit(&mut self, server: &mut Server, commit: &Commit, now: Duration) {
+    fn commit(&mut self, server: &mut Server, commit: &Commit, is_flush: bool, now: Duration) {
         server.wal.append(now, &server.database.tables);
-        self.has_deferred = commit.can_be_deferred && self.is_defer_next();
+        self.has_deferred = commit.is_durable && self.is_defer_next();
+        self.owes_flush = self.has_deferred || self.owes_flush && !is_flush;
         if commit.is_durable && !self.has_deferred {
             server.wal.flush(now);
         }

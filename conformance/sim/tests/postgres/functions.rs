@@ -102,8 +102,7 @@ fn exchange(connection: &mut Connection, message: &[u8]) -> Result<Commit, Strin
             }
             Message::Error(refusal) => error = Some(refusal.code),
             Message::Ready => {
-                let commit =
-                    Commit { rows, notifications, is_durable: false, can_be_deferred: false };
+                let commit = Commit { rows, notifications, is_durable: false };
                 return error.map_or(Ok(commit), Err);
             }
             _ => {}
@@ -405,13 +404,10 @@ impl Pair {
         } else {
             format!("SELECT *{clock} FROM fencelock.{call}")
         };
-        let probes = "SHOW synchronous_commit; SELECT fencelock.defer()";
-        let real = query(&mut self.clients[session], &format!("{sql}; {probes}"));
+        let real = query(&mut self.clients[session], &format!("{sql}; SHOW synchronous_commit"));
         let real = real.map(|mut commit| {
-            let has_deferred = commit.rows.pop() == Some(vec![Some("t".to_owned())]);
             let setting = commit.rows.pop().and_then(|mut row| row.pop()?);
             commit.is_durable = setting.as_deref() != Some("off") && function != "inspect";
-            commit.can_be_deferred = commit.is_durable && has_deferred;
             commit
         });
         // The other sessions drop their copies of the notifications.
@@ -447,8 +443,6 @@ impl Pair {
                 commit.notifications.iter().map(|(_, text)| format!("notify {}", &text[..1])),
             );
             self.seen.extend(commit.is_durable.then(|| format!("{function} durable")));
-            let is_announced = commit.is_durable && !commit.can_be_deferred;
-            self.seen.extend(is_announced.then(|| "not deferred".to_owned()));
             if let ("acquire_set", [Some(answers), _]) = (function, &commit.rows[0][..]) {
                 let count = |length| answers.split(',').filter(|it| it.len() == length).count();
                 self.seen.insert(format!("set grants {} skips {}", count(18), count(3)));
@@ -574,7 +568,7 @@ fn the_restated_functions_match_the_sql() {
         reclaim 0, reclaim 1, force_release t, use t, check true, check false, notify G, notify L, \
         notify E, adopt granted, adopt busy, adopt open, adopt paused, adopt unready, adopt durable, \
         acquire_set queued, acquire_set busy, acquire_set paused, acquire_set unready, \
-        acquire_set durable, acquire_set 55P03, set grants 3 skips 0, set grants 0 skips 2, not deferred, \
+        acquire_set durable, acquire_set 55P03, set grants 3 skips 0, set grants 0 skips 2, \
         release_set has 0, release_set has 1, release_set has 2, release_set has 3, \
         release_set durable, reclaim_set has 0, reclaim_set has 1, reclaim_set unready, \
         reclaim_set durable, extend_set all, extend_set lost, extend_set unready, \

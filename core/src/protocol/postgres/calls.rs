@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::errors::lacks_schema;
-use super::gathering::Gathering;
 use super::link::{Link, LinkContext};
 use super::queue::{Failure, Outcome, Pending};
 use super::replies::{Reply, read_claim_status, unparsable_reply};
@@ -39,7 +38,6 @@ pub(super) struct PostgresService {
     pub(super) spare: Link,
     /// The background work that closing the client waits for.
     pub(super) background: InFlight,
-    pub(super) gathering: Mutex<Gathering>,
     pub(super) unanswered: Unanswered,
     pub(super) restore_log: Mutex<RestoreLog>,
     is_tidying: AtomicBool,
@@ -59,7 +57,6 @@ impl PostgresService {
             spare: Link::new(context.clone(), false),
             context,
             background: InFlight::default(),
-            gathering: Mutex::default(),
             unanswered: Unanswered::default(),
             restore_log: Mutex::default(),
             is_tidying: AtomicBool::new(false),

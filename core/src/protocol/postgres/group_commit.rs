@@ -5,7 +5,7 @@
 //! *flush* has succeeded in the same session. So no call is delayed or joined with another, no row
 //! stays locked for longer, and a short lease waits behind only a few flushes.
 
-use super::queue::QueuedCall;
+use super::queue::{Failure, QueuedCall};
 use super::replies::Reply;
 use crate::base::clock::Moment;
 use crate::base::error::Error;
@@ -68,6 +68,11 @@ impl GroupCommit {
             Commit::Deferred if reply.rows.pop_if(|row| row.is_empty()).is_some() => {
                 self.held.push((request, reply));
             }
+            Commit::Flush if reply.text() != "t" => {
+                self.fail_held(&Error::unavailable(
+                    "the pooler has changed the session in a batch",
+                ));
+            }
             Commit::Flush => {
                 self.held.drain(..).for_each(|(mut held, reply)| held.complete(Ok(reply)));
             }
@@ -80,6 +85,16 @@ impl GroupCommit {
         self.in_flight -= usize::from(matches!(commit, Commit::Durable | Commit::Flush));
         if commit == Commit::Flush {
             self.fail_held(error);
+        }
+    }
+
+    /// Handles an error in a pooler's batch, after which the server has skipped the flush. The held
+    /// calls are repeated, like the one whose timeout is the usual cause.
+    pub(super) fn skip_flush(&mut self) {
+        let error = Error::unavailable("another call has failed before this one was on disk");
+        for (mut held, _) in std::mem::take(self).held {
+            let timed_out = held.is_repeatable();
+            held.complete(Err(Failure { error: error.clone().maybe_done(), timed_out }));
         }
     }
 

@@ -15,9 +15,9 @@ use super::opening::{self, ConnectionInfo};
 use super::queue::{
     Failure, MAX_IN_FLIGHT, MAX_ON_SPARE, Pending, Queue, QueuedCall, WaitingSince,
 };
-use super::replies::{Reply, read_message};
+use super::replies::{Notification, Reply, read_message};
 use super::spare::SpareStatus;
-use super::statements::Call;
+use super::statements::{Call, CommandBuilder};
 use super::wire::{Message, Row, ServerError};
 use super::{errors, replacement};
 use crate::base::Boxed;
@@ -28,7 +28,7 @@ use crate::base::log::log;
 use crate::base::panics::caught;
 use crate::base::sync::Mutex;
 use crate::protocol::tasks::{now, signal, sleep_until, spawn};
-use crate::protocol::{Scope, Signal};
+use crate::protocol::{Claim, Granted, Scope, Signal};
 
 /// A connection that owes a response is given up after the response timeout, but not before this
 /// time: a call waits up to 500 ms for a row.
@@ -361,15 +361,46 @@ impl Task {
         }
     }
 
-    fn handle_notification(&self, text: &str) {
-        let Some((message, ttl)) = read_message(text, &self.context.prefix) else { return };
-        match &message {
-            Signal::Granted { token, grant, .. } => self.context.grants.note(*token, *grant, ttl),
-            Signal::Ended { token, .. } => drop(self.context.grants.end(token)),
-            _ => {}
+    fn handle_notification(&mut self, text: &str) {
+        match read_message(text, &self.context.prefix) {
+            Some(Notification::Signal(message)) => {
+                if let Signal::Ended { token, .. } = &message {
+                    self.context.grants.end(token);
+                }
+                signal(message);
+            }
+            Some(Notification::Granted { claim, grant, needs_confirmation }) => {
+                self.context.grants.note(claim.token, grant, claim.ttl());
+                if needs_confirmation {
+                    self.confirm_grant(Arc::new(claim), grant);
+                } else {
+                    signal(granted(&claim, grant));
+                }
+            }
+            None => {}
         }
-        signal(message);
     }
+
+    /// Reports a grant once a poll of its claim has made it durable. The releaser's commit proves
+    /// nothing: it may be deferred, or its session was ended while it waited for the replica.
+    fn confirm_grant(&mut self, claim: Arc<Claim>, grant: Granted) {
+        let commands = CommandBuilder { prefix: self.context.prefix.clone() };
+        let poll = commands.poll(std::slice::from_ref(&claim));
+        let (request, mut pending) =
+            QueuedCall::new(Some(poll), now() + self.context.response_timeout);
+        self.queue.push(request);
+        spawn(async move {
+            let reply = pending.outcome().await;
+            let is_held =
+                reply.is_ok_and(|it| it.text() == format!("{} {}", grant.fence, grant.slot));
+            let poll_again = || Signal::Poll(Scope::Lock(claim.name.to_string()));
+            signal(if is_held { granted(&claim, grant) } else { poll_again() });
+        });
+    }
+}
+
+fn granted(claim: &Claim, grant: Granted) -> Signal {
+    Signal::Granted { name: claim.name.to_string(), token: claim.token, grant }
 }
 
 /// The part of a reply that has arrived so far.

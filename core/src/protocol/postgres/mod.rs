@@ -7,8 +7,8 @@
 //! - `statements` builds the calls, `transaction` frames them, and `replies` parses the results.
 //! - `calls`, `releases`, `renewals`, `reclaims` and `extensions` retry calls, and this file maps
 //!   requests to them.
-//! - `group_commit` lets durable calls share a wait for the disk, `gathering` joins a burst of
-//!   releases, and `hedging` repeats a slow call on the spare link.
+//! - `group_commit` lets durable calls share a wait for the disk, and `hedging` repeats a slow call on
+//!   the spare link.
 //!
 //! All of it runs on [`tasks`](super::tasks), without a socket, a thread or a clock.
 
@@ -18,7 +18,6 @@ mod connection;
 mod database;
 mod errors;
 mod extensions;
-mod gathering;
 mod grants;
 mod group_commit;
 mod hedging;
@@ -135,10 +134,6 @@ fn unsupported(option: &str, advice: &'static str) -> Error {
 
 impl PostgresService {
     async fn serve(self: &Arc<Self>, request: Request, deadline: Moment) -> Result<Response> {
-        if !matches!(request, Request::Release { .. }) {
-            // No request may overtake an earlier release.
-            self.send_gathered();
-        }
         Ok(match request {
             Request::Connect => {
                 self.main.send(None, deadline).outcome().await.map_err(Failure::into_error)?;

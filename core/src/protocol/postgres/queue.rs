@@ -34,7 +34,7 @@ const TICK: Duration = Duration::from_secs(10);
 pub(super) struct Failure {
     pub(super) error: Error,
     /// Whether the server timed the call out, usually because a row stayed locked. Nothing was
-    /// changed then.
+    /// changed then, unless the error is ambiguous. Either way, the call can be repeated.
     pub(super) timed_out: bool,
 }
 
@@ -94,6 +94,11 @@ impl QueuedCall {
     pub(super) fn complete(&mut self, outcome: Outcome) {
         // Sending fails if the caller has stopped waiting.
         let _ = self.caller.take().map(|caller| caller.send(outcome));
+    }
+
+    /// Whether the call has the same result if it runs twice. A second release would find no lease.
+    pub(super) fn is_repeatable(&self) -> bool {
+        self.call.as_ref().is_some_and(|call| !call.may_arrive_late)
     }
 
     fn is_urgent(&self) -> bool {
@@ -166,14 +171,7 @@ impl Queue {
             () = &mut self.timer => {}
             request = self.arriving.recv() => {
                 match request.flatten() {
-                    Some(request) => {
-                        self.schedule_wakeup(request.deadline);
-                        if request.is_urgent() {
-                            self.unsent.push_front(request);
-                        } else {
-                            self.unsent.push_back(request);
-                        }
-                    }
+                    Some(request) => self.push(request),
                     None => self.is_closed = true,
                 }
                 return false;
@@ -196,6 +194,16 @@ impl Queue {
         self.wake_at = awaited.map(|request| request.deadline).fold(now + TICK, Moment::min);
         self.timer = sleep_until(self.wake_at);
         true
+    }
+
+    /// Adds a call to the unsent ones.
+    pub(super) fn push(&mut self, request: QueuedCall) {
+        self.schedule_wakeup(request.deadline);
+        if request.is_urgent() {
+            self.unsent.push_front(request);
+        } else {
+            self.unsent.push_back(request);
+        }
     }
 
     pub(super) fn schedule_wakeup(&mut self, at: Moment) {
@@ -234,8 +242,7 @@ impl Queue {
     /// Requeues the calls in flight, which the server has skipped. A skipped flush has no caller, so
     /// it is not written again.
     pub(super) fn resend(&mut self) {
-        self.group_commit
-            .reset(&Error::unavailable("a failed call has kept this one from the disk"));
+        self.group_commit.skip_flush();
         while let Some(request) = self.sent.pop_back() {
             self.unsent.push_front(request);
         }

@@ -7,7 +7,6 @@ use super::calls::{PostgresService, has_time_for_retry};
 use super::errors::locked_row;
 use super::queue::Pending;
 use super::replies::{Reply, read_release, unparsable_reply};
-use super::statements::waits_for_disk;
 use crate::base::clock::Moment;
 use crate::base::error::Result;
 use crate::protocol::release::Tries;
@@ -20,7 +19,7 @@ const SKIPPED_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// A lease whose release has begun.
 #[derive(Clone)]
-pub(super) struct Ending {
+struct Ending {
     claim: Arc<Claim>,
     /// `None` if this client does not know the grant.
     grant: Option<Granted>,
@@ -35,7 +34,7 @@ impl Ending {
 }
 
 /// Releases that share a transaction, which has been sent.
-pub(super) struct Batch {
+struct Batch {
     /// The leases without a result, in the order of their names, each with the index of its result.
     left: Vec<(usize, Ending)>,
     results: Vec<Result<Released>>,
@@ -72,10 +71,6 @@ impl PostgresService {
     ) -> Result<Released> {
         let _counted = self.unanswered.count(std::slice::from_ref(claim));
         let ending = self.end_grant(claim);
-        if !sent && !ending.is_reclaiming && waits_for_disk(claim) {
-            return self.release_in_burst(ending, deadline).await;
-        }
-        self.send_gathered();
         self.release_alone(&ending, Tries::new(sent), deadline).await
     }
 
@@ -116,7 +111,7 @@ impl PostgresService {
         }
     }
 
-    pub(super) async fn release_alone(
+    async fn release_alone(
         &self,
         ending: &Ending,
         mut tries: Tries,
@@ -135,7 +130,7 @@ impl PostgresService {
     }
 
     /// Queues the releases on the main link at once, so that no later call overtakes them.
-    pub(super) fn send_batch(&self, endings: Vec<Ending>, deadline: Moment) -> Batch {
+    fn send_batch(&self, endings: Vec<Ending>, deadline: Moment) -> Batch {
         let results = vec![Ok(Released::NotHeld); endings.len()];
         let mut left: Vec<_> = endings.into_iter().enumerate().collect();
         // Readers' batches may share locks. With one order, only the later batch has to wait.
@@ -150,7 +145,7 @@ impl PostgresService {
 
     /// Waits for the results of a batch, in the order in which its leases were given. Retries after
     /// a lost response, and for the leases whose rows are locked.
-    pub(super) async fn finish_batch(&self, mut batch: Batch) -> Vec<Result<Released>> {
+    async fn finish_batch(&self, mut batch: Batch) -> Vec<Result<Released>> {
         let deadline = batch.deadline;
         let mut tries = Tries::default();
         let error = loop {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::statements::unescaped;
+use super::statements::{BRIEF_TTL, unescaped};
 use super::wire::Row;
 use crate::base::clock::{Moment, valid_until};
 use crate::base::error::{Error, LossReason, Result};
@@ -161,23 +161,36 @@ pub(super) fn read_waiters(reply: &Reply) -> Result<Vec<Waiter>> {
     reply.rows.iter().map(waiter).collect::<Option<_>>().ok_or_else(|| unparsable_reply("waiters"))
 }
 
-/// Parses a notification for a client with this prefix, and returns the TTL too if it is a grant.
-/// Any role can send a notification, so it affects a claim only if it has that claim's token.
-pub(super) fn read_message(text: &str, prefix: &str) -> Option<(Signal, Duration)> {
+/// A notification from the server.
+pub(super) enum Notification {
+    Signal(Signal),
+    /// A lock was handed to a waiter's claim. A grant that `needs_confirmation` may not be on disk or
+    /// on the synchronous replica yet.
+    Granted {
+        claim: Claim,
+        grant: Granted,
+        needs_confirmation: bool,
+    },
+}
+
+/// Parses a notification for a client with this prefix. Any role can send a notification, so it
+/// affects a claim only if it has that claim's token.
+pub(super) fn read_message(text: &str, prefix: &str) -> Option<Notification> {
     // A repair has found that leases were lost. Holders renew theirs, and so reclaim them.
     if text == "R" {
-        return Some((Signal::Suspect(Scope::All), Duration::ZERO));
+        return Some(Notification::Signal(Signal::Suspect(Scope::All)));
     }
     let parts: Vec<_> = text.splitn(6, ' ').collect();
     let token = Token::parse(parts.get(1)?.as_bytes())?;
     let name = |key| unescaped(key).strip_prefix(prefix).map(str::to_owned);
     Some(match parts[..] {
-        ["E", _] => (Signal::Ended { token, reason: LossReason::Refused }, Duration::ZERO),
-        ["L", _, _, _, _, key] => (Signal::Poll(Scope::Lock(name(key)?)), Duration::ZERO),
-        ["G", _, fence, slot, ttl, key] => {
-            let granted =
-                Signal::Granted { name: name(key)?, token, grant: read_grant(fence, slot)? };
-            (granted, Duration::from_millis(ttl.parse().ok()?))
+        ["E", _] => Notification::Signal(Signal::Ended { token, reason: LossReason::Refused }),
+        ["L", _, "0", _, _, key] => Notification::Signal(Signal::Poll(Scope::Lock(name(key)?))),
+        [kind @ ("G" | "L"), _, fence, slot, ttl, key] => {
+            let claim = Claim::new(name(key)?.into(), token, ttl.parse().ok()?, "".into());
+            // A schema before version 7 announces a long lease with `G`, too.
+            let needs_confirmation = kind == "L" || claim.ttl() > BRIEF_TTL;
+            Notification::Granted { claim, grant: read_grant(fence, slot)?, needs_confirmation }
         }
         _ => return None,
     })

@@ -24,7 +24,7 @@ const fn statement(name: &'static str, sql: &'static str) -> Statement {
 
 /// The longest TTL whose grant and release don't wait for the disk, as `boot.brief` in
 /// `sql/tables.sql`.
-const BRIEF_TTL: Duration = Duration::from_secs(30);
+pub(super) const BRIEF_TTL: Duration = Duration::from_secs(30);
 
 pub(super) const ACQUIRE_EACH: &str = include_str!("sql/acquire_each.sql");
 pub(super) const RELEASE_EACH: &str = include_str!("sql/release_each.sql");
@@ -74,7 +74,7 @@ impl Statement {
 }
 
 /// Whether the grant and the release of this claim wait for the disk.
-pub(super) fn waits_for_disk(claim: &Claim) -> bool {
+fn waits_for_disk(claim: &Claim) -> bool {
     claim.ttl() > BRIEF_TTL
 }
 
@@ -90,7 +90,7 @@ pub(super) struct Call {
     /// Whether the call may reach the server after its connection was given up: it can't take a lock,
     /// not even from its holder by force, and can't prolong one.
     pub(super) may_arrive_late: bool,
-    /// Whether the call is likely to wait for the disk, and so takes part in the group commit.
+    /// Whether the call may wait for the disk, and so takes part in the group commit.
     pub(super) is_durable: bool,
 }
 
@@ -156,7 +156,7 @@ impl Call {
         Self::new(DEFER, [])
     }
 
-    /// Waits until the earlier commits are on disk.
+    /// Waits until the deferred commits are on disk.
     pub(super) fn flush() -> Self {
         Self::new(FLUSH, []).allow_late_arrival()
     }
@@ -243,7 +243,8 @@ impl CommandBuilder {
         let name = self.key(claims.first().map_or("", |claim| &claim.name));
         let tokens = array(claims.iter().map(|claim| text(&claim.token)));
         let ttls = array(claims.iter().map(|claim| claim.ttl_ms));
-        Call { queues: true, ..Call::new(POLL, [name, tokens, ttls]) }
+        let call = Call { queues: true, ..Call::new(POLL, [name, tokens, ttls]) };
+        call.durable_if(claims.iter().any(|claim| waits_for_disk(claim)))
     }
 
     pub(super) fn release(&self, claim: &Claim, fence: u64) -> Call {
@@ -272,7 +273,8 @@ impl CommandBuilder {
     }
 
     pub(super) fn cancel(&self, claim: &Claim) -> Call {
-        Call::new(CANCEL, [self.key(&claim.name), text(&claim.token)]).allow_late_arrival()
+        let call = Call::new(CANCEL, [self.key(&claim.name), text(&claim.token)]);
+        call.durable_if(waits_for_disk(claim)).allow_late_arrival()
     }
 
     /// Renews leases. With `skip`, leaves out those whose rows are locked.

@@ -18,6 +18,7 @@ mod older_schema;
 mod poolers;
 mod releases;
 mod repair;
+mod replica_down;
 mod schema;
 mod sets;
 mod settings;

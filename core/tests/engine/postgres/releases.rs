@@ -143,8 +143,8 @@ fn a_row_that_is_locked_for_a_moment_is_not_skipped() {
 }
 
 #[test]
-fn a_burst_of_single_releases_shares_commits_and_is_not_overtaken() {
-    let stage = Stage::new();
+fn a_burst_of_single_releases_shares_flushes_and_is_not_overtaken() {
+    let stage = Stage::with(&["log_statement=all", "log_parameter_max_length=0"]);
     let client = connect(&stage.server.url()).unwrap();
     let leases = numbered(&client, 800).acquire().unwrap().into_vec();
     stage.server.pause();
@@ -153,6 +153,8 @@ fn a_burst_of_single_releases_shares_commits_and_is_not_overtaken() {
     let last = client.lock("n799").try_acquire().unwrap().unwrap();
     last.release().unwrap();
     eventually("all locks are free", || taken(&stage) == 0);
-    let commits = writers(&stage);
-    assert!(commits < 200, "{commits} commits");
+    let log = stage.server.log();
+    let count = |statement: &str| log.matches(&format!("execute {statement}:")).count();
+    let durable = count("release") + count("release_set") + count("flush");
+    assert!(durable < count("defer") + 200, "{durable} calls, {} deferred", count("defer"));
 }

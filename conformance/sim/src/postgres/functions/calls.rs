@@ -76,6 +76,9 @@ impl Transaction<'_> {
                 _ => {}
             }
         }
+        if (place, client) == (None, None) && lock.name.ends_with(":done") {
+            self.keep(ttl);
+        }
         let place = match (place, client) {
             (Some(place), _) => place,
             (None, None) if opens == 0 => return Ok("busy".to_owned()),

@@ -33,8 +33,6 @@ pub(super) struct Transaction<'a> {
     pub(super) boot: Option<Boot>,
     pub(super) notifications: Vec<(String, String)>,
     pub(super) is_durable: bool,
-    /// Whether a notification announces a long lease.
-    pub(super) has_told_waiter: bool,
 }
 
 /// The arguments that describe a lease.
@@ -47,16 +45,7 @@ struct Claim {
 impl<'a> Transaction<'a> {
     pub(super) fn begin(database: &'a Database, pid: Pid, now: i64) -> Self {
         let (tables, boot) = ((*database.tables).clone(), database.boot);
-        Self {
-            database,
-            pid,
-            now,
-            tables,
-            boot,
-            notifications: Vec::new(),
-            is_durable: false,
-            has_told_waiter: false,
-        }
+        Self { database, pid, now, tables, boot, notifications: Vec::new(), is_durable: false }
     }
 
     /// Runs a function with arguments in PostgreSQL's text format.
@@ -119,8 +108,9 @@ impl<'a> Transaction<'a> {
             }
             "use" => boolean(self.record_use(integer(0))),
             "flush" => {
-                self.is_durable = true;
-                String::new()
+                // The session passes whether a call is owed the flush.
+                self.is_durable = truth(0);
+                boolean(self.is_durable)
             }
             "tidy" => boolean(self.tidy()?),
             "inspect" => return Ok(self.inspect(text(0))),

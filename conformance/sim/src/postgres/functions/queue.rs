@@ -177,8 +177,11 @@ impl Transaction<'_> {
                 self.give(lock, &Claim { token: token.clone(), ttl, label }, slot)?;
                 has_granted = true;
                 if !is_mine {
-                    self.notify(&client, format!("G {token} {} {slot} {ttl} {name}", lock.fence));
-                    self.has_told_waiter |= ttl > BRIEF;
+                    let kind = if ttl > BRIEF { "L" } else { "G" };
+                    self.notify(
+                        &client,
+                        format!("{kind} {token} {} {slot} {ttl} {name}", lock.fence),
+                    );
                 }
             }
             self.tables.delete_waiter(&token);

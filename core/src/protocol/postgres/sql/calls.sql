@@ -74,6 +74,8 @@ BEGIN
     IF answer IS NULL AND place IS NULL THEN
         IF client IS NULL THEN
             answer := CASE WHEN opens = 0 THEN 'busy' ELSE 'paused ' || (opens - now) / 1000 END;
+            -- A job counts as done if its marker exists, which may be that of an earlier try that never reached the replica.
+            IF right(l, 5) = ':' || 'done' THEN PERFORM fencelock.keep(ttl); END IF;
         ELSIF r.waiting >= 10000 THEN
             answer := 'full';
         ELSE
@@ -193,7 +195,13 @@ CREATE OR REPLACE FUNCTION fencelock.cancel(l text, t text) RETURNS void LANGUAG
 DECLARE r fencelock.lock; was fencelock.lock; now bigint; x record;
 BEGIN
     PERFORM fencelock.enter('500ms');
-    r := fencelock.row(l, false); was := r; now := fencelock.clock();
+    r := fencelock.row(l, false);
+    IF r.name IS NULL THEN
+        -- The acquire may have made the row in a commit that still waits for the replica.
+        PERFORM pg_advisory_xact_lock(hashtextextended(l, 7411));
+        r := fencelock.row(l, false);
+    END IF;
+    was := r; now := fencelock.clock();
     IF r.name IS NULL THEN RETURN; END IF;
     DELETE FROM fencelock.waiter WHERE token = t;
     IF FOUND THEN r.waiting := r.waiting - 1; END IF;

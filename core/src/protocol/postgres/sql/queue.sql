@@ -155,9 +155,10 @@ BEGIN
             r := fencelock.give(r, w.token, w.ttl, w.label, x.slot, now);
             let := let + 1;
             IF NOT is_mine AND fencelock.may_notify(let) THEN
-                PERFORM pg_notify('fl_' || c.id, concat_ws(' ', 'G', w.token, r.fence, x.slot, w.ttl, r.name));
-                -- This keeps defer() from announcing a long lease before it is on disk.
-                PERFORM set_config('fencelock.told_waiter', 'on', true) FROM fencelock.boot WHERE one AND w.ttl > brief;
+                -- This commit may be announced before it is durable, so `L` makes the waiter confirm a long lease by a poll.
+                PERFORM pg_notify('fl_' || c.id,
+                    concat_ws(' ', CASE WHEN w.ttl > brief THEN 'L' ELSE 'G' END, w.token, r.fence, x.slot, w.ttl, r.name))
+                    FROM fencelock.boot WHERE one;
             END IF;
         END IF;
         DELETE FROM fencelock.waiter WHERE token = w.token;

@@ -1,14 +1,9 @@
 //! Durable calls that share a wait for the disk are as durable as single ones.
 
-use std::thread;
-
-use fencelock::blocking::{Client, Lease};
 use fencelock_testserver::{TestBouncer, TestPostgres};
 
 use super::LONG;
 use super::site::{CrashServer, TTL};
-use crate::common::{HANG_LIMIT, eventually};
-use crate::postgres::{await_waiters, connect};
 
 const BURST: usize = 60;
 
@@ -90,32 +85,26 @@ async fn a_burst_of_long_releases_survives_a_crash() {
     assert!(site.server.log().contains("execute flush:"));
 }
 
-/// Releases a lease to a waiter by a deferred call, and returns whether that is owed a flush.
-fn is_hand_over_deferred(
-    site: &CrashServer,
-    client: &Client,
-    waiter_ttl: std::time::Duration,
-) -> bool {
-    let lease: Lease = client.lock("a").ttl(LONG).acquire().unwrap();
-    let lock = client.lock("a").ttl(waiter_ttl);
-    let waiter = thread::spawn(move || lock.acquire_timeout(HANG_LIMIT).unwrap());
-    await_waiters(client, "a", 1);
-    let mut session = site.sql();
-    let (token, fence) = (lease.owner_token(), lease.fence());
-    session.run("BEGIN");
-    assert_eq!(session.text(&format!("SELECT fencelock.release('a', '{token}', {fence})")), "2");
-    let is_deferred = session.truth("SELECT fencelock.defer()");
-    assert_eq!(session.text("SHOW synchronous_commit"), if is_deferred { "off" } else { "on" });
-    session.run("COMMIT");
-    waiter.join().unwrap().release().unwrap();
-    eventually("the lock is free", || site.fences("a").is_empty());
-    is_deferred
-}
-
-#[test]
-fn a_waiter_is_told_of_a_long_lease_only_once_that_is_on_disk() {
+#[tokio::test]
+async fn behind_a_pooler_a_locked_row_fails_no_other_call_of_its_batch() {
     let site = CrashServer::new();
-    let client = connect(&site.server.url()).unwrap();
-    assert!(!is_hand_over_deferred(&site, &client, LONG));
-    assert!(is_hand_over_deferred(&site, &client, TTL));
+    let bouncer = TestBouncer::start(&site.server, "transaction");
+    let client = gated_client(&site, Some(&bouncer)).await;
+    let lock = |name: String| client.lock(name).ttl(LONG);
+    lock("stuck".into()).acquire().await.unwrap().release().await.unwrap();
+    let mut rival = site.sql();
+    rival.run("BEGIN; SELECT FROM fencelock.lock WHERE name = 'stuck' FOR UPDATE");
+    let leases = at_once(&site, (0..20).map(|number| acquire(&client, number * 4))).await;
+    // Renewals go first in a batch, so the failing acquire comes between them and their flush.
+    let renewals = at_once(&site, leases.iter().flatten().map(fencelock::Lease::renew));
+    let stuck = lock("stuck".into());
+    let mut stuck = std::pin::pin!(stuck.acquire());
+    let results = tokio::select! {
+        biased;
+        _ = &mut stuck => panic!("the row is locked"),
+        results = renewals => results,
+    };
+    results.into_iter().collect::<fencelock::Result<()>>().unwrap();
+    rival.run("COMMIT");
+    stuck.await.unwrap().release().await.unwrap();
 }

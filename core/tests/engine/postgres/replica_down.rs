@@ -1,0 +1,93 @@
+//! While the synchronous replica is down, nothing that has to be durable is reported as done.
+
+use std::thread;
+
+use fencelock_testserver::Session;
+
+use super::{Stage, await_waiters, connect, eventually};
+use crate::common::{HANG_LIMIT, LONG_TTL};
+
+const WAITING: &str = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+
+/// Names the synchronous replica; without a name, commits wait for none.
+fn set_replica(session: &mut Session, name: &str) {
+    session.run(&format!("ALTER SYSTEM SET synchronous_standby_names = '{name}'"));
+    session.run("SELECT pg_reload_conf()");
+}
+
+/// Makes commits wait for a replica that doesn't exist.
+fn lose_replica(stage: &Stage) {
+    let mut session = stage.session();
+    set_replica(&mut session, "gone");
+    // The checkpointer applies the setting, before it begins a checkpoint.
+    eventually("the setting is read", || session.text("SHOW synchronous_standby_names") == "gone");
+    session.run("CHECKPOINT");
+}
+
+/// Waits until a session waits for the replica in a statement with this text.
+fn await_commit_of(stage: &Stage, text: &str) {
+    let is_waiting = format!("SELECT EXISTS (SELECT {WAITING} AND strpos(query, '{text}') > 0)");
+    eventually(text, || stage.session().truth(&is_waiting));
+}
+
+/// Runs a statement, and ends its wait for the replica. Its commit is visible then.
+fn commit_without_replica(stage: &Stage, sql: &str) {
+    thread::scope(|scope| {
+        scope.spawn(|| stage.session().query(&format!("{sql} /* lost */")));
+        await_commit_of(stage, "/* lost */");
+        stage.session().run(&format!("SELECT pg_cancel_backend(pid) {WAITING}"));
+    });
+}
+
+#[test]
+fn a_waiter_gets_no_long_lease_that_the_replica_lacks() {
+    let stage = Stage::new();
+    let [holder, other] = [(); 2].map(|()| connect(&stage.server.url()).unwrap());
+    let lease = holder.lock("a").ttl(LONG_TTL).acquire().unwrap();
+    let lock = other.lock("a").ttl(LONG_TTL);
+    let waiter = thread::spawn(move || lock.acquire_timeout(HANG_LIMIT).unwrap());
+    await_waiters(&holder, "a", 1);
+    lose_replica(&stage);
+    let (token, fence) = (lease.owner_token(), lease.fence());
+    commit_without_replica(&stage, &format!("SELECT fencelock.release('a', '{token}', {fence})"));
+    await_commit_of(&stage, "fencelock.poll");
+    assert!(!waiter.is_finished(), "[broken promise] a lease that a fail-over would lose");
+    set_replica(&mut stage.session(), "");
+    assert!(waiter.join().unwrap().fence() > fence);
+}
+
+#[test]
+fn a_marker_that_the_replica_lacks_makes_the_next_try_wait() {
+    let stage = Stage::new();
+    let client = connect(&stage.server.url()).unwrap();
+    client.lock("a").ttl(LONG_TTL).acquire().unwrap().release().unwrap();
+    let mark = |owner: char| {
+        format!(
+            "SELECT fencelock.acquire('a:done', rpad('fl1-', 26, '{owner}'), 604800000, '', 0, NULL, NULL)"
+        )
+    };
+    lose_replica(&stage);
+    commit_without_replica(&stage, &mark('x'));
+    commit_without_replica(&stage, &mark('y'));
+}
+
+#[test]
+fn a_cancel_does_not_miss_a_new_lock_whose_commit_waits_for_the_replica() {
+    let stage = Stage::new();
+    let client = connect(&stage.server.url()).unwrap();
+    client.lock("a").ttl(LONG_TTL).acquire().unwrap().release().unwrap();
+    lose_replica(&stage);
+    let claim = "'b', rpad('fl1-', 26, 'x')";
+    let cancel = format!("SELECT fencelock.cancel({claim})");
+    thread::scope(|scope| {
+        let acquire = format!("SELECT fencelock.acquire({claim}, 600000, '', 0, NULL, NULL)");
+        let stage = &stage;
+        scope.spawn(move || stage.session().run(&acquire));
+        await_commit_of(stage, "fencelock.acquire");
+        let missed = stage.session().query(&cancel).map_err(|error| error.code);
+        set_replica(&mut stage.session(), "");
+        assert_eq!(missed, Err("55P03".to_owned()));
+    });
+    stage.session().run(&cancel);
+    assert!(client.inspect("b").unwrap().holders.is_empty());
+}
