@@ -90,21 +90,11 @@ async fn behind_a_pooler_a_locked_row_fails_no_other_call_of_its_batch() {
     let site = CrashServer::new();
     let bouncer = TestBouncer::start(&site.server, "transaction");
     let client = gated_client(&site, Some(&bouncer)).await;
-    let lock = |name: String| client.lock(name).ttl(LONG);
-    lock("stuck".into()).acquire().await.unwrap().release().await.unwrap();
-    let mut rival = site.sql();
-    rival.run("BEGIN; SELECT FROM fencelock.lock WHERE name = 'stuck' FOR UPDATE");
     let leases = at_once(&site, (0..20).map(|number| acquire(&client, number * 4))).await;
-    // Renewals go first in a batch, so the failing acquire comes between them and their flush.
-    let renewals = at_once(&site, leases.iter().flatten().map(fencelock::Lease::renew));
-    let stuck = lock("stuck".into());
-    let mut stuck = std::pin::pin!(stuck.acquire());
-    let results = tokio::select! {
-        biased;
-        _ = &mut stuck => panic!("the row is locked"),
-        results = renewals => results,
-    };
+    // In the middle of the batch, this lease's renewal comes between others and their flush.
+    let mut rival = site.sql();
+    rival.run("BEGIN; SELECT FROM fencelock.lock WHERE name = 'n40' FOR UPDATE");
+    let mut results = at_once(&site, leases.iter().flatten().map(fencelock::Lease::renew)).await;
+    assert!(results.remove(10).is_err());
     results.into_iter().collect::<fencelock::Result<()>>().unwrap();
-    rival.run("COMMIT");
-    stuck.await.unwrap().release().await.unwrap();
 }
