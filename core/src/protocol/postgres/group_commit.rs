@@ -5,14 +5,21 @@
 //! *flush* has succeeded in the same session. So no call is delayed or joined with another, no row
 //! stays locked for longer, and a short lease waits behind only a few flushes.
 
+use std::time::Duration;
+
 use super::queue::{Failure, QueuedCall};
 use super::replies::Reply;
 use crate::base::clock::Moment;
 use crate::base::error::Error;
+use crate::protocol::tasks::now;
 
 /// How many commits in flight may wait for the disk. With one, a waiter's acquire would make the
 /// holder's release cost a needless flush.
 const MAX_IN_FLIGHT: usize = 2;
+
+/// How long nothing is deferred after an error in a pooler's batch. A call whose row stays locked is
+/// retried, and would make the server skip the flush of each further batch, too.
+const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(10);
 
 /// How a written call commits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,6 +42,8 @@ pub(super) struct GroupCommit {
     in_flight: usize,
     /// The latest deadline of the calls that were deferred since the last flush was written.
     unflushed_until: Option<Moment>,
+    /// The end of the [`PAUSE_AFTER_ERROR`].
+    paused_until: Option<Moment>,
     /// The deferred calls that have their reply. The next flush that is answered was written after
     /// all of them.
     pub(super) held: Vec<(QueuedCall, Reply)>,
@@ -43,7 +52,8 @@ pub(super) struct GroupCommit {
 impl GroupCommit {
     /// Chooses how a durable call commits that is written now.
     pub(super) fn add_durable(&mut self, deadline: Moment) -> Commit {
-        if self.in_flight < MAX_IN_FLIGHT && self.unflushed_until.is_none() {
+        let is_paused = self.paused_until.is_some_and(|until| now() < until);
+        if is_paused || self.in_flight < MAX_IN_FLIGHT && self.unflushed_until.is_none() {
             self.in_flight += 1;
             return Commit::Durable;
         }
@@ -96,6 +106,7 @@ impl GroupCommit {
             let timed_out = held.is_repeatable();
             held.complete(Err(Failure { error: error.clone().maybe_done(), timed_out }));
         }
+        self.paused_until = Some(now() + PAUSE_AFTER_ERROR);
     }
 
     /// Forgets the calls in flight, as they will get no reply.
@@ -109,5 +120,27 @@ impl GroupCommit {
         for (mut held, _) in self.held.drain(..) {
             held.complete(Err(error.clone().maybe_done().into()));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::postgres::tests::run;
+    use crate::protocol::tasks::sleep;
+
+    #[test]
+    fn nothing_is_deferred_for_a_while_after_a_flush_was_skipped() {
+        run(async {
+            let mut group = GroupCommit::default();
+            let third =
+                |group: &mut GroupCommit| [(); 3].map(|()| group.add_durable(Moment::NEVER))[2];
+            assert_eq!(third(&mut group), Commit::Deferred);
+            group.skip_flush();
+            assert_eq!(third(&mut group), Commit::Durable);
+            assert_eq!(group.take_flush(true), None);
+            sleep(PAUSE_AFTER_ERROR).await;
+            assert_eq!(third(&mut group), Commit::Deferred);
+        });
     }
 }
