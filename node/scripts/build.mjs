@@ -21,8 +21,7 @@ function run(program, ...args) {
 function rewriteBuiltinRequires() {
     for (const name of readdirSync(dist, { recursive: true }).filter((name) => name.endsWith(".js"))) {
         const source = readFileSync(join(dist, name), "utf8");
-        // Node has `getBuiltinModule` from 20.16 and 22.3 on.
-        const rewritten = source.replaceAll(/require\(("node:[\w/]+")\)/g, "(process.getBuiltinModule?.($1) ?? $&)");
+        const rewritten = source.replaceAll(/require\(("node:[\w/]+")\)/g, "process.getBuiltinModule($1)");
         writeFileSync(join(dist, name), rewritten);
     }
 }
@@ -30,7 +29,7 @@ function rewriteBuiltinRequires() {
 /** Writes the file that `lib/wasm/embedded.d.ts` declares. */
 function writeEmbedded() {
     const entryPoints = [join(dist, "wasm", "guard-thread.js")];
-    const options = { absWorkingDir: here, bundle: true, platform: "node", target: "node20", write: false };
+    const options = { absWorkingDir: here, bundle: true, platform: "node", target: "node26", write: false };
     const [guardThread] = buildSync({ entryPoints, ...options }).outputFiles;
     const lines = [
         `exports.MODULE_BASE64 = "${readFileSync(join(modules, "fencelock.wasm"), "base64")}";`,

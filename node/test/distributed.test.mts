@@ -55,10 +55,7 @@ test("the default timeout of 8 s outlasts the default TTL of a crashed holder", 
 
 test("a release after a timeout does not free what another function holds", async () => {
     const lock = new DistributedLock("d", { client: memory, timeout: 30 });
-    let letGo = () => {};
-    const holds = new Promise<void>((resolve) => {
-        letGo = resolve;
-    });
+    const { promise: holds, resolve: letGo } = Promise.withResolvers<void>();
     const first = (async () => {
         await lock.acquire();
         await holds;

@@ -10,7 +10,7 @@ import { promisify } from "node:util";
 import { HANG_LIMIT, PACKAGE, type Server, startServer } from "./server.mjs";
 
 const ROOT = join(PACKAGE, "..");
-/** Each run has its own folder, as several versions of Node may run this file at once. */
+/** Each run has its own folder, as several suites may run this file at once. */
 const FOLDER = mkdtempSync(join(PACKAGE, "build/docs-"));
 
 let server: Server;

@@ -1,8 +1,8 @@
-// Tests that fencelock leaves Node's promise hooks off. In Node 20 and 22, they slow down every `await` of the process.
+// Tests that fencelock leaves Node's promise hooks off. They slow down every `await` of the process.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { HANG_LIMIT, LONG_TTL, LONG_WAIT, PATIENT, run, serve, server } from "./server.mjs";
+import { LONG_TTL, LONG_WAIT, PATIENT, run, serve, server } from "./server.mjs";
 
 serve();
 
@@ -44,7 +44,7 @@ test("no body of a using(), a recipe or a drop-in runs with promise hooks, nor d
     assert.deepEqual((await outputOf(program)).split("\n"), expected);
 });
 
-test("promise hooks end with the last DistributedLock, and a later one still knows its holder", async () => {
+test("a DistributedLock knows its holder without promise hooks, also after a garbage collection", async () => {
     const program = `import { setImmediate as turn } from "node:timers/promises";
         import { connect, DistributedLock } from "fencelock";
         const client = await connect(undefined, ${JSON.stringify(PATIENT)});
@@ -53,14 +53,12 @@ test("promise hooks end with the last DistributedLock, and a later one still kno
             for (const _ of ["first", "second"]) {
                 await lock.acquire();
                 for (let round = 0; round < 3; round++) await turn(gc());
+                console.log(await areHooksOn());
                 await lock.release();
             }
         }
         for (const _ of ["first", "second"]) {
             await job();
-            const end = Date.now() + ${HANG_LIMIT / 2};
-            while ((await areHooksOn()) && Date.now() < end) await turn(gc());
-            console.log(await areHooksOn());
         }`;
-    assert.equal(await outputOf(program), "false\nfalse\n");
+    assert.equal(await outputOf(program), "false\n".repeat(4));
 });

@@ -32,7 +32,7 @@ async function growthPerSection(kind: "rss" | "heapUsed", warmUp: number, count:
 }
 
 test("many leases with signals leak no heap", async () => {
-    // Measure only the heap: even without fencelock, Node 24 keeps about 60 MiB resident for collected AbortControllers.
+    // Measure only the heap: even without fencelock, Node keeps about 60 MiB resident for collected AbortControllers.
     const growth = await growthPerSection("heapUsed", 1000, LONG ? 8000 : 3000, "lease.signal;");
     assert.ok(growth < (LONG ? 400 : 800), `${growth} bytes for each lease`);
 });

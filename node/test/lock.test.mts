@@ -183,7 +183,7 @@ test("all waits on a signal share one listener, which is removed after the last"
     const lease = await memory.lock("f").acquire({ signal });
     await assert.rejects(memory.lock("f").acquire({ signal, timeout: 5 }), AcquireTimeoutError);
     assert.equal(listening, 0);
-    // With a listener per wait, Node 20 would warn of a leak.
+    // With a listener per wait, the cost would grow with the square of the waits.
     const many = Array.from({ length: 50 }, () => memory.lock("f").acquire({ signal, timeout: 20 }));
     assert.equal(listening, 1);
     await Promise.allSettled(many);

@@ -91,10 +91,7 @@ test("using does not start its body with a lease that has already expired", asyn
 });
 
 test("using rejects after a loss without waiting for an unresponsive server", async () => {
-    let lost = () => {};
-    const aborts = new Promise<void>((resolve) => {
-        lost = resolve;
-    });
+    const { promise: aborts, resolve: lost } = Promise.withResolvers<void>();
     const used = client.lock("h", { ttl: 1000 }).using(({ signal }) => {
         onAbort(signal, lost);
         server.process.kill("SIGSTOP");

@@ -13,7 +13,7 @@ import {
     MeterProvider,
     PeriodicExportingMetricReader,
 } from "@opentelemetry/sdk-metrics";
-import { BasicTracerProvider, InMemorySpanExporter, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-base";
+import { InMemorySpanExporter, SimpleSpanProcessor, TracerProvider } from "@opentelemetry/sdk-trace";
 import { connect, DistributedLock, LockLostError, type LogRecord, setLog, WouldDeadlockError } from "fencelock";
 import { FencelockInstrumentation } from "fencelock/otel";
 import { client, eventually, LONG_WAIT, memory, run, serve, server } from "./server.mjs";
@@ -28,7 +28,7 @@ function sdk(t: TestContext) {
     ];
     const reader = new PeriodicExportingMetricReader({ exporter: exported, exportIntervalMillis: 3_600_000 });
     const meterProvider = new MeterProvider({ readers: [reader] });
-    const tracerProvider = new BasicTracerProvider({ spanProcessors: [new SimpleSpanProcessor(spans)] });
+    const tracerProvider = new TracerProvider({ spanProcessors: [new SimpleSpanProcessor({ exporter: spans })] });
     t.after(() => meterProvider.shutdown());
     const scope = () => exported.getMetrics().at(-1)?.scopeMetrics[0];
     /** Returns a metric's value for a group in the last export. */
@@ -198,9 +198,9 @@ test("a span processor that throws does not fail the acquire", async (t) => {
     const records: LogRecord[] = [];
     setLog((record) => records.push(record));
     t.after(() => setLog(undefined));
-    const broken = new SimpleSpanProcessor(new InMemorySpanExporter());
+    const broken = new SimpleSpanProcessor({ exporter: new InMemorySpanExporter() });
     broken.onEnd = () => assert.fail("a typo");
-    const tracerProvider = new BasicTracerProvider({ spanProcessors: [broken] });
+    const tracerProvider = new TracerProvider({ spanProcessors: [broken] });
     t.after(registerInstrumentations({ instrumentations: [new FencelockInstrumentation({ tracerProvider })] }));
     await section("h");
     await section("h");

@@ -50,7 +50,7 @@ const PAUSE_SCRIPT = join(PACKAGE, "../core/src/protocol/redis/lua/pause.lua");
 
 let runningTest = "the set-up";
 const awaitedConditions = new Set<string>();
-// Node 20 applies `--test-timeout` to a whole file, and a hung test's sockets would keep the process alive.
+// `--test-timeout` can't be restarted when a test makes progress, and a hung test's sockets would keep the process alive.
 const watchdog = setTimeout(() => {
     console.error(`${runningTest} has made no progress for ${HANG_LIMIT} ms; it polls for`, [...awaitedConditions]);
     process.exit(1);

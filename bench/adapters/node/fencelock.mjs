@@ -16,8 +16,9 @@ await serve(
             take: (name, ttl) => client.lock(name, { ttl }).acquire(),
             isHeld: (lease) => lease.isHeld(),
         },
-        // Node 20 has no `await using`, which makes these calls.
-        scope: async (name) => (await unconfirmed(name).acquire())[Symbol.asyncDispose](),
+        scope: async (name) => {
+            await using _ = await unconfirmed(name).acquire();
+        },
         end: () => client.close(),
     },
 );

@@ -1,6 +1,5 @@
 /** Publishes acquires, losses and measurements on Node's diagnostics channels, and passes acquires to `fencelock/otel`. */
 
-import type { TracingChannel } from "node:diagnostics_channel";
 import { channels } from "#runtime";
 import { reasonOf } from "../base/abort.js";
 import { FencelockError, type LockLostError } from "../base/error.js";
@@ -48,23 +47,10 @@ export function setTracer(chosen: Tracer | undefined): void {
     tracer = chosen;
 }
 
-/** Whether any event of a tracing channel has subscribers. Before Node 20.13, the channel has no `hasSubscribers` of its own. */
-function hasSubscribers({ start, end, asyncStart, asyncEnd, error }: TracingChannel): boolean {
-    return (
-        start.hasSubscribers ||
-        end.hasSubscribers ||
-        asyncStart.hasSubscribers ||
-        asyncEnd.hasSubscribers ||
-        error.hasSubscribers
-    );
-}
-
 /** Whether an acquire has to go through `observe`. @internal */
 export function isObserved(): boolean {
     return (
-        tracer !== undefined ||
-        (acquireChannel !== undefined &&
-            (hasSubscribers(acquireChannel) || measurementChannel?.hasSubscribers === true))
+        tracer !== undefined || acquireChannel?.hasSubscribers === true || measurementChannel?.hasSubscribers === true
     );
 }
 
@@ -113,9 +99,7 @@ export function observe<T extends Lease | null>(
             onEnd?.(lease);
         }
     };
-    return acquireChannel !== undefined && hasSubscribers(acquireChannel)
-        ? acquireChannel.tracePromise(run, message)
-        : run();
+    return acquireChannel?.hasSubscribers ? acquireChannel.tracePromise(run, message) : run();
 }
 
 /** Returns the outcome of a failed acquire, by the name that the measurements use. */

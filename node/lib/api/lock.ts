@@ -247,7 +247,7 @@ export class Lock {
      * the caller gets that lease, or the acquire continues.
      */
     async #awaitGrant(number: number, signal?: AbortSignal, checked?: Wait): Promise<Lease | null> {
-        for (let next = number; ; ) {
+        for (let next = number; ;) {
             const pending = signal ? abortableOutcome(next, signal, toGrant) : outcome(next, toGrant);
             const grant = await (checked ? awaitUnlessNested(next, pending, checked) : pending);
             if (grant === null) {

@@ -179,7 +179,7 @@ export class Election {
     }
 
     async *#follow(signal: AbortSignal | undefined): AsyncGenerator<Holder | null, void, undefined> {
-        for (let known: string | undefined; ; ) {
+        for (let known: string | undefined; ;) {
             const leader = await this.#lock.client.awaitChange(this.#lock.name, known, signal);
             known = leader?.id ?? "";
             yield leader;

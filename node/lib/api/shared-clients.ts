@@ -65,9 +65,7 @@ function clientsWith(credentials: CredentialsFunction | undefined): Map<string, 
     if (credentials === undefined) {
         return fixedLoginClients;
     }
-    const clients = clientsByCredentials.get(credentials) ?? new Map<string, WeakRef<Client>>();
-    clientsByCredentials.set(credentials, clients);
-    return clients;
+    return clientsByCredentials.getOrInsertComputed(credentials, () => new Map());
 }
 
 /**

@@ -1,4 +1,4 @@
-/** Shares one listener among all waits on an abort signal, as Node 20 warns about more than ten listeners. */
+/** Shares one listener among all waits on an abort signal, as a signal searches all its listeners at each change. */
 
 interface SharedListener {
     readonly callbacks: Set<() => void>;

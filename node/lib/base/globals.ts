@@ -26,4 +26,4 @@ export const randomBytes = (count: number): Uint8Array => mainGlobals.crypto.get
 export const isBytes: (value: unknown) => value is Uint8Array = types.isUint8Array;
 
 /** Whether a value is an `Error`. In Jest, those of Node's own modules fail `instanceof`. @internal */
-export const isError = (value: unknown): value is Error => value instanceof Error || types.isNativeError(value);
+export const isError = (value: unknown): value is Error => value instanceof Error || Error.isError(value);

@@ -129,7 +129,7 @@ export async function untilClosed<T>(
     if (!own || own.aborted || !closed || closed.aborted) {
         return await acquire(own?.aborted ? own : (closed ?? own));
     }
-    // `AbortSignal.any` needs Node 20.3.
+    // `AbortSignal.any` would not follow a signal of another implementation, such as a polyfill's.
     const either = new AbortController();
     const removers = [own, closed].map((signal) => onAbort(signal, () => either.abort(reasonOf(signal))));
     try {

@@ -54,12 +54,7 @@ const FORBIDDEN = /NOPERM|unknown command|can't access|can't run this command/;
 const places = new WeakMap<object, Place>();
 
 function placeOf(redis: RedisClient): Place {
-    let place = places.get(redis);
-    if (place === undefined) {
-        place = { session: sessionOf(redis) };
-        places.set(redis, place);
-    }
-    return place;
+    return places.getOrInsertComputed(redis, () => ({ session: sessionOf(redis) }));
 }
 
 function describeCheck(wanted: Wanted): Check | undefined {

@@ -33,9 +33,7 @@ export function isFixedLogin(provider: CredentialsProvider): boolean {
 
 /** Returns the function that asks this provider. @internal */
 export function functionOf(provider: CredentialsProvider): CredentialsFunction {
-    const get = functions.get(provider) ?? (async () => toCredentials(await ask(provider)));
-    functions.set(provider, get);
-    return get;
+    return functions.getOrInsert(provider, async () => toCredentials(await ask(provider)));
 }
 
 async function ask(provider: CredentialsProvider): Promise<BasicAuth> {

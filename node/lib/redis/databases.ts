@@ -55,11 +55,9 @@ export class DatabaseCheck {
     }
 
     async #wait(limit: number, signal: AbortSignal | undefined): Promise<void> {
-        let timer: NodeJS.Timeout | undefined;
-        const overdue = new Promise<never>((_, reject) => {
-            // After a stall of the event loop, timers run before replies that have arrived are read.
-            timer = setTimeout(() => setImmediate(() => reject(unansweredError(limit))), limit);
-        });
+        const { promise: overdue, reject } = Promise.withResolvers<never>();
+        // After a stall of the event loop, timers run before replies that have arrived are read.
+        const timer = setTimeout(() => setImmediate(() => reject(unansweredError(limit))), limit);
         this.#waitingCount += 1;
         this.#running ??= this.#compareOnceAnswered();
         try {

@@ -1,6 +1,6 @@
 /**
  * Finds out which functions await the running one. V8 tracks that, and lists them in the stack of an error. Unlike an
- * `AsyncLocalStorage`, which slows down every promise of the process in Node 20 and 22, the stack costs nothing until it is read.
+ * `AsyncLocalStorage`, which is also visible to work that nobody awaits, the stack names only callers, and costs nothing until it is read.
  */
 
 type StackFrame = Pick<NodeJS.CallSite, "getFunctionName"> & { isAsync?(): boolean };

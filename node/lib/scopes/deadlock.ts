@@ -30,12 +30,7 @@ interface Nesting {
 
 /** Looks for a body that awaits the running function, and holds one of the wait's locks until it ends. @internal */
 export function findNesting({ locks }: Wait): Nesting | undefined {
-    const locksByKey = new Map<string, Lock[]>();
-    for (const lock of locks) {
-        const known = locksByKey.get(lock.key) ?? [];
-        known.push(lock);
-        locksByKey.set(lock.key, known);
-    }
+    const locksByKey = Map.groupBy(locks, (lock) => lock.key);
     const nestings = locksOfAwaitingBodies([...locksByKey.keys()]).flatMap((held) =>
         (locksByKey.get(held.key) ?? [])
             .filter((lock) => held.lastsUntilRelease && held.excludes(lock))

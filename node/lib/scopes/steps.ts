@@ -108,35 +108,14 @@ interface VisibleHistory {
 /** The histories by the locks' numbers. A context may last for ever, so it must not refer to the locks themselves. */
 type HistoryByLock = ReadonlyMap<number, VisibleHistory>;
 
-// All locks share one storage, as each storage slows down every promise of the process in Node 20 and 22.
 const storage = new AsyncLocalStorage<HistoryByLock>();
 
-/** The key under which Node 20 and 22 keep the steps on promises, sockets and timers. Node 24 and other runtimes have none. */
+/** The key under which `node --no-async-context-frame` keeps the steps on promises, sockets and timers. Otherwise there is none. */
 const { kResourceStore: resourceKey } = storage as unknown as { kResourceStore?: symbol };
 
 /** The number of each lock that has taken a step. */
 const lockNumbers = new WeakMap<object, number>();
 let lastLockNumber = 0;
-let liveLockCount = 0;
-
-/**
- * Turns Node's promise hooks off when the last of those locks is garbage-collected. The next step turns them on again. A release is
- * too early for that: contexts would lose the steps by which the lock's next `release()` recognizes its caller.
- */
-const collectedLocks = new FinalizationRegistry(() => {
-    liveLockCount -= 1;
-    if (liveLockCount === 0 && resourceKey !== undefined) {
-        storage.disable();
-    }
-});
-
-function registerLock(lock: object): number {
-    lastLockNumber += 1;
-    liveLockCount += 1;
-    lockNumbers.set(lock, lastLockNumber);
-    collectedLocks.register(lock, undefined);
-    return lastLockNumber;
-}
 
 function visibleHistory(lock: object): VisibleHistory | undefined {
     const number = lockNumbers.get(lock);
@@ -174,7 +153,7 @@ let restoreScheduledFor: object | undefined;
 
 /** Makes this the last step of the running function, and of the functions that it calls. */
 function setLastStep(lock: object, step: Step): Step {
-    const number = lockNumbers.get(lock) ?? registerLock(lock);
+    const number = lockNumbers.getOrInsertComputed(lock, () => ++lastLockNumber);
     const earlier = storage.getStore();
     const steps = new Map(earlier);
     // Deleting first moves the lock to the end of the map, so that the first key is the least recently used.
@@ -185,14 +164,20 @@ function setLastStep(lock: object, step: Step): Step {
         steps.delete(oldest as number);
     }
     storage.enterWith(steps);
-    // Node 20 and 22 store the steps on this event's socket or timer, where its next event would find them. Node 24 does not.
+    if (resourceKey !== undefined) {
+        restoreAfterEvent(resourceKey, earlier);
+    }
+    return step;
+}
+
+/** Takes the new steps off the running event's socket or timer, where its next event would find them. */
+function restoreAfterEvent(key: symbol, earlier: HistoryByLock | undefined): void {
     const resource = executionAsyncResource() as Record<symbol, unknown>;
-    if (resourceKey !== undefined && restoreScheduledFor !== resource) {
+    if (restoreScheduledFor !== resource) {
         restoreScheduledFor = resource;
         Promise.resolve().then(() => {
             restoreScheduledFor = undefined;
-            resource[resourceKey] = earlier;
+            resource[key] = earlier;
         });
     }
-    return step;
 }

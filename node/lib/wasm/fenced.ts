@@ -62,7 +62,7 @@ function buildCall(
 /** Splits words that each follow their length. Unless `isBinary`, they become strings, which Redis clients send faster. */
 function splitWords(encoded: Buffer, isBinary: boolean): (string | Buffer)[] {
     const words: (string | Buffer)[] = [];
-    for (let at = 0; at < encoded.length; ) {
+    for (let at = 0; at < encoded.length;) {
         const start = at + Uint32Array.BYTES_PER_ELEMENT;
         at = start + encoded.readUInt32LE(at);
         words.push(isBinary ? encoded.subarray(start, at) : encoded.toString("utf8", start, at));

@@ -105,7 +105,7 @@ export class ThreadGuard implements Guard {
         return worker;
     }
 
-    #warn(error: Error): void {
+    #warn(error: unknown): void {
         const message = `leases are lost while the program blocks its event loop: the thread that renews them then has ended by ${error}`;
         const [session] = this.#sessions.values();
         session?.handleEvents([{ kind: Kind.LOG, of: 0, number: 0, detail: WARN, payload: { message, fields: [] } }]);

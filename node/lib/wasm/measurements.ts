@@ -67,8 +67,7 @@ function accumulate(series: Series): void {
     const { name } = series;
     const attributes = limitGroups(series.attributes);
     const key = JSON.stringify([name, attributes]);
-    const sum = sums.get(key) ?? { name, attributes, values: [], seen: 0 };
-    sums.set(key, sum);
+    const sum = sums.getOrInsert(key, { name, attributes, values: [], seen: 0 });
     const isHistogram = kindOf(series) === "histogram";
     for (const value of series.values) {
         if (isHistogram) {

@@ -463,9 +463,7 @@ export class Port implements Native.Port, SessionListener {
         for (const number of leases) {
             const held = this.#leases.get(number);
             if (held !== undefined) {
-                const own = bySession.get(held.session) ?? [];
-                own.push(held.lease);
-                bySession.set(held.session, own);
+                bySession.getOrInsert(held.session, []).push(held.lease);
             }
         }
         const number = this.#nextNumber();

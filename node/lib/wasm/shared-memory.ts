@@ -42,7 +42,7 @@ interface Section {
 }
 
 function* sections(bytes: Uint8Array): Generator<Section> {
-    for (let at = 8; at < bytes.length; ) {
+    for (let at = 8; at < bytes.length;) {
         const kind = bytes[at] as number;
         const [length, begin] = readLeb(bytes, at + 1);
         at = begin + length;

@@ -36,10 +36,9 @@ function causeOf(error: NodeJS.ErrnoException | undefined): number {
 
 let cachedCas: string[] | undefined;
 
-/** Returns the default CAs: Node's and the system's. `undefined`, if the runtime can't list them, leaves Node's own default. */
-function defaultCas(): string[] | undefined {
-    const { getCACertificates } = tls as { getCACertificates?: (kind: string) => string[] };
-    cachedCas ??= getCACertificates && [...getCACertificates("default"), ...getCACertificates("system")];
+/** Returns the default CAs: the runtime's and the system's. */
+function defaultCas(): string[] {
+    cachedCas ??= [...tls.getCACertificates("default"), ...tls.getCACertificates("system")];
     return cachedCas;
 }
 

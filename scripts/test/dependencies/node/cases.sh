@@ -3,7 +3,7 @@
 
 scripts/build/node.sh
 
-# use_peers oldest|newest SDK: SDK is the version of OpenTelemetry's SDK for that end of the API's range.
+# use_peers oldest|newest METRICS TRACE: the last two are the versions of OpenTelemetry's SDKs for that end of the API's range.
 use_peers() {
     local name range versions peers=() list
     list="$(node -p 'Object.entries(require(process.argv[1]).peerDependencies).join("\n")' "$ROOT/node/package.json")"
@@ -18,11 +18,11 @@ use_peers() {
     echo '{"private": true}' >package.json
     # The SDK's own range must not hold back the API: its packages don't all follow a new API at once.
     npm install --loglevel error --no-audit --no-fund --ignore-scripts --legacy-peer-deps "${peers[@]}" \
-        @opentelemetry/sdk-{metrics,trace-base}@"$2"
+        "@opentelemetry/sdk-metrics@$2" "@opentelemetry/sdk-trace@$3"
     mkdir node_modules/fencelock
     cp -r "$ROOT"/node/{package.json,dist,*.node} node_modules/fencelock
     cp "$here/take-lock.mts" .
-    "$ROOT/node/node_modules/.bin/tsc" --strict --module nodenext --target es2022 --lib es2023,esnext.disposable \
+    "$ROOT/node/node_modules/.bin/tsc" --strict --module nodenext --target esnext --lib esnext \
         --typeRoots "$ROOT/node/node_modules/@types" --types node take-lock.mts
     node take-lock.mjs
     for name in "${peers[@]%@*}"; do echo "$name $(node -p "require('./node_modules/$name/package.json').version")"; done | paste -sd ' '
@@ -32,5 +32,5 @@ check "both manifests have the same peers" node -e '
     const [outer, inner] = process.argv.slice(1).map((file) => require(file).peerDependencies);
     assert.deepStrictEqual(outer, inner);
     console.log(Object.keys(inner).join(", "));' "$ROOT/package.json" "$ROOT/node/package.json"
-check oldest use_peers oldest 1.30.1
-check newest use_peers newest latest
+check oldest use_peers oldest 1.30.1 2.12.2
+check newest use_peers newest latest latest

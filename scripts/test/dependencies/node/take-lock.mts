@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { createRequire } from "node:module";
 import { MeterProvider, MetricReader } from "@opentelemetry/sdk-metrics";
-import { BasicTracerProvider, InMemorySpanExporter, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-base";
+import { InMemorySpanExporter, SimpleSpanProcessor, TracerProvider } from "@opentelemetry/sdk-trace";
 import { connect } from "fencelock";
 import { FencelockInstrumentation } from "fencelock/otel";
 import Redlock from "fencelock/redlock4";
@@ -17,7 +17,7 @@ const reader = new Reader();
 const exporter = new InMemorySpanExporter();
 new FencelockInstrumentation({
     meterProvider: new MeterProvider({ readers: [reader] }),
-    tracerProvider: new BasicTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }),
+    tracerProvider: new TracerProvider({ spanProcessors: [new SimpleSpanProcessor({ exporter })] }),
 });
 const client = await connect("memory:");
 const fence = await client.lock("invoice-17").using(async (lease) => lease.fence);

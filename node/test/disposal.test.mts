@@ -1,13 +1,13 @@
-// Tests in the style of Node 24. This file is not compiled, as TypeScript would rewrite `await using` for older versions.
+// Tests `await using` and `AsyncDisposableStack` with leases, clients and a `DistributedLock`.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { connect, DistributedLock, LockLostError, WouldDeadlockError } from "fencelock";
-import { aborted, client, LONG_TTL, serve, server } from "../build/test/server.mjs";
+import { aborted, client, LONG_TTL, serve, server } from "./server.mjs";
 
 serve();
-const lock = (name) => client.lock(name, { ttl: LONG_TTL });
-const holders = async (name) => (await client.inspect(name)).holders.length;
+const lock = (name: string) => client.lock(name, { ttl: LONG_TTL });
+const holders = async (name: string) => (await client.inspect(name)).holders.length;
 
 test("await using and AsyncDisposableStack end leases and clients", async () => {
     {
@@ -47,7 +47,9 @@ test("a DistributedLock is released by a deferred callback", async () => {
         await using stack = new AsyncDisposableStack();
         const simple = new DistributedLock("e", { client, ttl: LONG_TTL });
         await simple.acquire();
-        stack.defer(() => simple.release());
+        stack.defer(async () => {
+            await simple.release();
+        });
     }
     assert.equal(await holders("e"), 0);
 });
