@@ -1,4 +1,4 @@
-// fencelock for C++17: RAII wrappers for the handles of fencelock.h, with exceptions or
+// fencelock for C++23: RAII wrappers for the handles of fencelock.h, with exceptions or
 // std::error_code. Header only; link with -lfencelock. Times are std::chrono durations, whole ms.
 //
 // A call throws fencelock::error. Calls that connect, acquire, check, renew and release have a
@@ -94,7 +94,7 @@ inline const std::error_category &category() noexcept {
 }
 
 inline std::error_code make_error_code(errc code) noexcept {
-  return {static_cast<int>(code), category()};
+  return {std::to_underlying(code), category()};
 }
 
 /// A client that holds a lock.
@@ -780,7 +780,6 @@ public:
     iterator &operator++() { return *this = iterator(*watch_); }
     iterator operator++(int) { return std::exchange(*this, iterator(*watch_)); }
     bool operator==(const iterator &other) const noexcept { return watch_ == other.watch_; }
-    bool operator!=(const iterator &other) const noexcept { return watch_ != other.watch_; }
 
   private:
     LeaderWatch *watch_ = nullptr;
@@ -821,7 +820,7 @@ public:
   /// Takes over the lease of an optional.
   Attempt(std::optional<Held> &&held) noexcept : std::optional<Held>(std::move(held)) {}
 
-  explicit operator bool() const &noexcept { return this->has_value(); }
+  explicit operator bool() const & noexcept { return this->has_value(); }
   /// Refuses `if (client.try_acquire(name))`, which would release the lock before its block.
   explicit operator bool() && = delete; // write: if (auto lease = client.try_acquire(name))
   /// Whether the lock was taken.
@@ -882,11 +881,13 @@ public:
     return attempt(name, options.handle(), code);
   }
 
-  /// Refuses a list as a name. C++20 would take two texts in braces for the two ends of one.
-  template <std::size_t N, class... Rest, std::enable_if_t<(N > 1), int> = 0>
+  /// Refuses a list as a name. std::string_view would take two texts in braces for its two ends.
+  template <std::size_t N, class... Rest>
+    requires(N > 1)
   void acquire(const char *const (&)[N], Rest &&...) = delete; // write: acquire_all({"a", "b"})
   /// Refuses a list as a name, as acquire() does.
-  template <std::size_t N, class... Rest, std::enable_if_t<(N > 1), int> = 0>
+  template <std::size_t N, class... Rest>
+    requires(N > 1)
   void try_acquire(const char *const (&)[N], Rest &&...) = delete; // write: try_acquire_all
 
   /// Acquires 1 to 10,000 different locks, all or none. Callers can't deadlock, in whatever order

@@ -237,8 +237,7 @@ static void set_taken(caller_t *c) {
   leave(take_set(client, c, size - 1, 0));
 }
 
-static void renewal(caller_t *c) {
-  (void)c;
+static void renewal(caller_t *) {
   long long begun = cpu_ns();
   sleep(1);
   measured = cpu_ns() - begun;

@@ -31,10 +31,7 @@ static void give_back(fencelock_lease *taken) {
 
 static void acquire(const char *lock) { lease = take(lock, NULL); }
 
-static void release(const char *lock) {
-  (void)lock;
-  give_back(lease);
-}
+static void release(const char *) { give_back(lease); }
 
 static void scope(const char *lock) {
   fencelock_error *error = NULL;

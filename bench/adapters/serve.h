@@ -24,7 +24,7 @@ struct contender {
   int (*drop)(void);
 };
 
-_Noreturn void die(const char *format, ...);
+[[noreturn]] void die(const char *format, ...);
 long long now_ns(void);
 void say_waiting(void);
 // Answers requests until the end of the input.

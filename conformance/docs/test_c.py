@@ -31,8 +31,11 @@ PROGRAMS = sorted(
 # Libraries that an example needs besides fencelock.
 LIBRARIES = {"examples/fenced.c": ["-lhiredis"], "examples/checkout.cpp": ["-lhiredis"]}
 STRICT = ["-Wall", "-Wextra", "-Wpedantic", "-Werror"]
-STANDARDS = {".c": ["-std=c11", "-D_GNU_SOURCE"], ".cpp": ["-std=c++17"]}
-COMPILERS = {"gcc": {".c": "gcc", ".cpp": "g++"}, "clang": {".c": "clang", ".cpp": "clang++"}}
+STANDARDS = {".c": ["-std=c23", "-D_GNU_SOURCE"], ".cpp": ["-std=c++23"]}
+COMPILERS = {
+    "gcc": {".c": "gcc", ".cpp": "g++"},
+    "clang": {".c": "clang-22", ".cpp": "clang++-22"},
+}
 # Each header gets both compilers. Clang builds the other programs only in the long tests.
 BOTH_COMPILERS = ["examples/lock.c", "examples/lock.cpp"]
 BUILDS = [
@@ -158,7 +161,7 @@ def test_make_install_calls_cargo_once(redis_url: str, tmp_path: Path) -> None:
 
 def find_package(version: str, prefix: Prefix, project: Path) -> None:
     (project / "CMakeLists.txt").write_text(
-        "cmake_minimum_required(VERSION 3.16)\nproject(x C)\n"
+        "cmake_minimum_required(VERSION 4.4)\nproject(x C)\n"
         f"find_package(fencelock {version} REQUIRED)\n"
     )
     build(["cmake", "-S", project, "-B", project, f"-DCMAKE_PREFIX_PATH={prefix.folder}"])

@@ -720,8 +720,7 @@ static void *respond(void *argument) {
   return NULL;
 }
 
-static void write_log(void *unused, int32_t level, const char *message) {
-  (void)unused;
+static void write_log(void *, int32_t level, const char *message) {
   fprintf(stderr, "%d %s\n", level, message);
 }
 

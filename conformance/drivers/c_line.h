@@ -30,7 +30,7 @@ struct request {
 
 void *non_null(void *pointer);
 unsigned long long boot_ns(void);
-__attribute__((format(printf, 2, 3))) void append(struct text *text, const char *format, ...);
+[[gnu::format(printf, 2, 3)]] void append(struct text *text, const char *format, ...);
 void append_encoded(struct text *text, const char *bytes, size_t length);
 // Writes the text as one line to standard output, and frees it.
 void write_line(struct text *text);

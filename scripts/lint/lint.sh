@@ -56,7 +56,7 @@ lint_workflows() { check "$(tool_folder actionlint)/bin/actionlint"; }
 header=include/fencelock.h
 # A Go module must have all that it is built from in its own folder.
 go_header=bindings/go/internal/native/fencelock.h
-clang_format() { with_files clang-format "$@" -- '*.c' '*.h' '*.hpp' '*.cpp' ":!$header" ":!$go_header"; }
+clang_format() { with_files clang-format-22 "$@" -- '*.c' '*.h' '*.hpp' '*.cpp' ":!$header" ":!$go_header"; }
 format_c() { check clang_format --dry-run -Werror; }
 lint_c() { check "$(find_python)" scripts/lint/api/c.py; }
 fix_c() { check clang_format -i; }

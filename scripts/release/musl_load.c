@@ -4,7 +4,7 @@
 #include <fencelock.h>
 #include <stdio.h>
 
-#define FIND(name) ((__typeof__(name) *)dlsym(library, #name))
+#define FIND(name) ((typeof(name) *)dlsym(library, #name))
 
 int main(int count, char **paths) {
   void *library = NULL;

@@ -14,7 +14,7 @@ scripts/setup/tool.sh musl
 use_dist_tools
 use_zig "$cpu-unknown-linux-musl"
 cd "$work"
-"$ZIG_CC" -dynamic -Wall -Werror -I"$ROOT/include" "$ROOT/scripts/release/musl_load.c" -o load
+"$ZIG_CC" -std=c23 -dynamic -Wall -Werror -I"$ROOT/include" "$ROOT/scripts/release/musl_load.c" -o load
 
 # Loads a library. Debian has no Python or Node for musl, so dummy symbols stand in for theirs.
 load() {

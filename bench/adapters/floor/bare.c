@@ -53,7 +53,7 @@ static void put_back(const char *lock) {
   freeReplyObject(call(3, argv));
 }
 
-static void nothing(const char *lock) { (void)lock; }
+static void nothing(const char *) {}
 
 const struct contender FLOOR = {.name = "floor",
                                 .operations = "fresh,pair,handoff,loop,cycle",

@@ -5,7 +5,7 @@
 #include <string.h>
 #include <sys/random.h>
 
-_Thread_local redisContext *conn, *signals;
+thread_local redisContext *conn, *signals;
 static char host[64];
 static int port;
 
@@ -54,7 +54,7 @@ void load(const char *text, char sha[SHA_ROOM]) {
 }
 
 void new_token(char token[TOKEN_ROOM]) {
-  static _Thread_local unsigned long long prefix, count;
+  static thread_local unsigned long long prefix, count;
   if (count == 0 && getrandom(&prefix, sizeof prefix, 0) != sizeof prefix)
     die("getrandom failed");
   snprintf(token, TOKEN_ROOM, "%016llx-%016llx", prefix, ++count);

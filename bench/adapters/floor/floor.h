@@ -8,9 +8,9 @@
 enum { SHA_ROOM = 41, TOKEN_ROOM = 64, KEY_ROOM = 300 };
 
 // The current thread's connection for commands.
-extern _Thread_local redisContext *conn;
+extern thread_local redisContext *conn;
 // The current thread's connection for Pub/Sub messages.
-extern _Thread_local redisContext *signals;
+extern thread_local redisContext *signals;
 
 void connect_by(const char *url);
 redisContext *connected(void);

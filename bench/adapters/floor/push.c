@@ -21,7 +21,7 @@ static const char *const RELEASE = "if redis.call('get', KEYS[1]) ~= ARGV[1] the
 static const char *const TTL_MS = "10000";
 
 static char acquire_sha[SHA_ROOM], release_sha[SHA_ROOM];
-static _Thread_local char token[TOKEN_ROOM];
+static thread_local char token[TOKEN_ROOM];
 
 static void listen_for_grants(void) {
   signals = connected();

@@ -1,4 +1,4 @@
-// Acquires a lock in C++17: a scope releases its lease, and errors are exceptions.
+// Acquires a lock in C++: a scope releases its lease, and errors are exceptions.
 #include <fencelock.hpp>
 #include <iostream>
 

@@ -238,9 +238,8 @@ struct slow {
   int over;
 };
 
-static void slow_callback(void *userdata, int32_t reason) {
+static void slow_callback(void *userdata, int32_t) {
   struct slow *slow = userdata;
-  (void)reason;
   sem_post(&slow->begun);
   for (volatile int i = 0; i < 30000000; i++)
     ;

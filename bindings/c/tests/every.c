@@ -63,13 +63,9 @@ static const char TOKEN[] = "fl1-0000000000000000000000";
 static const char DETACHED[] = "fl1-0000000000000000000000.1..78.fbca42dc";
 static void *handles[KINDS];
 
-static void on_lost(void *userdata, int32_t reason) { (void)userdata, (void)reason; }
-static void on_each_lost(void *userdata, const char *name, size_t length, int32_t reason) {
-  (void)userdata, (void)name, (void)length, (void)reason;
-}
-static void on_request(void *userdata, fencelock_credentials *request) {
-  (void)userdata, (void)request;
-}
+static void on_lost(void *, int32_t) {}
+static void on_each_lost(void *, const char *, size_t, int32_t) {}
+static void on_request(void *, fencelock_credentials *) {}
 
 struct export {
   const char *name;
@@ -79,8 +75,7 @@ struct export {
 };
 
 #define CALL(function, ...)                                                                        \
-  static int32_t call_##function(void *handle) {                                                   \
-    (void)handle;                                                                                  \
+  static int32_t call_##function([[maybe_unused]] void *handle) {                                  \
     return (fencelock_##function)(__VA_ARGS__);                                                    \
   }
 
@@ -247,8 +242,7 @@ CALL(fenced_file_replace, handle, "x", 1, where)
 CALL(fenced_file_path, handle, &out.buffer, where)
 CALL(fenced_file_free, handle)
 
-#define EXPORT(function, kind, nullable)                                                           \
-  { "fencelock_" #function, kind, call_##function, nullable }
+#define EXPORT(function, kind, nullable) {"fencelock_" #function, kind, call_##function, nullable}
 
 static const struct export EXPORTS[] = {
     EXPORT(error_code, ERROR, 0),

@@ -4,7 +4,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-static void ignore(void *userdata, int32_t reason) { (void)userdata, (void)reason; }
+static void ignore(void *, int32_t) {}
 
 static void in_child(fencelock_client *client, fencelock_lease *parents,
                      fencelock_options *options) {

@@ -23,12 +23,11 @@ static_assert(!std::is_constructible_v<bool, Tried> && std::is_constructible_v<b
 static_assert(!std::is_constructible_v<bool, TriedAll>);
 static_assert(std::is_convertible_v<Tried, std::optional<fencelock::Lease>>);
 
-// Without the refusal, a list as a name compiles from C++20 on.
-template <class Client, class = void> constexpr bool TAKES_A_LIST = false;
+// Without the refusal, a list as a name would compile.
 template <class Client>
-constexpr bool
-    TAKES_A_LIST<Client, std::void_t<decltype(std::declval<Client>().acquire({"a", "b"}))>> = true;
-static_assert(!TAKES_A_LIST<fencelock::Client>);
+concept TakesAList = requires(Client client) { client.acquire({"a", "b"}); };
+static_assert(!TakesAList<fencelock::Client>);
+static_assert(std::input_iterator<fencelock::LeaderWatch::iterator>);
 
 template <class Call> static fencelock::error thrown(Call call) {
   try {

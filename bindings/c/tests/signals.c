@@ -22,8 +22,7 @@ static sigset_t block(int number) {
   return set;
 }
 
-static void check_mask(void *userdata) {
-  (void)userdata;
+static void check_mask(void *) {
   CHECK(is_blocked(SIGHUP) && !is_blocked(SIGINT) && !is_blocked(SIGCHLD));
   // By default, a write to a closed pipe would end the process.
   CHECK(is_blocked(SIGPIPE));
@@ -47,14 +46,12 @@ static void credentials_run_with_the_programs_mask(int connects) {
   CHECK(sem_wait(&called) == 0);
 }
 
-static void raise_at_log(void *userdata, int32_t level, const char *message) {
-  (void)level, (void)message;
+static void raise_at_log(void *userdata, int32_t, const char *) {
   check_mask(userdata);
   raise(SIGTERM);
 }
 
-static void raise_at_loss(void *lost, int32_t reason) {
-  (void)reason;
+static void raise_at_loss(void *lost, int32_t) {
   CHECK(is_blocked(SIGTERM) && !is_blocked(SIGCHLD));
   raise(SIGUSR1);
   raise(SIGUSR2);
@@ -98,10 +95,7 @@ static void a_warning_to_a_closed_pipe_raises_no_signal(fencelock_client *client
   CHECK(!fencelock_lease_free(lease));
 }
 
-static void post_at_log(void *logged, int32_t level, const char *message) {
-  (void)level, (void)message;
-  sem_post(logged);
-}
+static void post_at_log(void *logged, int32_t, const char *) { sem_post(logged); }
 
 static void a_callback_leaves_a_pending_signal_to_the_program(void) {
   static sem_t logged;

@@ -32,7 +32,7 @@ fn run(mut command: Command, name: &str, limit: Duration) {
 /// Compiles and runs a program of this folder.
 fn program(name: &str, arguments: &[&str]) {
     let source = format!("bindings/c/tests/{name}.c");
-    let mut command = Command::new(compile(name, "cc", &["-std=c11", "-O0"], &[&source]));
+    let mut command = Command::new(compile(name, "cc", &["-std=c23", "-O0"], &[&source]));
     command.args(arguments);
     run(command, name, HANG_LIMIT);
 }
@@ -149,11 +149,7 @@ mod ci {
     test_each_program!();
 
     fn program(name: &str, arguments: &[&str]) {
-        // Before GCC 14, AddressSanitizer doesn't lock its allocator at a fork. If another thread is
-        // allocating, the child hangs when it starts a thread. Valgrind checks the addresses instead.
-        let sanitizers =
-            if name == "fork" { "-fsanitize=undefined" } else { "-fsanitize=address,undefined" };
-        let flags = ["-std=c11", sanitizers, "-fno-sanitize-recover=all"];
+        let flags = ["-std=c23", "-fsanitize=address,undefined", "-fno-sanitize-recover=all"];
         let source = format!("bindings/c/tests/{name}.c");
         let mut command =
             Command::new(compile(&format!("{name}-sanitized"), "gcc", &flags, &[&source]));
@@ -179,7 +175,7 @@ mod ci {
                 "--show-leak-kinds=definite,indirect",
                 "--errors-for-leak-kinds=definite,indirect",
             ])
-            .arg(compile(&format!("{name}-plain"), "gcc", &["-std=c11"], &[source]))
+            .arg(compile(&format!("{name}-plain"), "gcc", &["-std=c23"], &[source]))
             .args(arguments);
         // Valgrind slows a program down many times.
         run(command, name, 5 * HANG_LIMIT);
@@ -194,7 +190,7 @@ mod ci {
         let folder = std::str::from_utf8(&output.stdout).unwrap().trim_end();
         let released_headers = format!("-I{folder}/include");
         for (compiler, file, standard) in
-            [("gcc", "basics.c", "-std=c99"), ("g++", "layer.cpp", "-std=c++17")]
+            [("gcc", "basics.c", "-std=c23"), ("g++", "layer.cpp", "-std=c++23")]
         {
             let source = format!("{folder}/bindings/c/tests/{file}");
             for (version, headers) in [("released", &*released_headers), ("current", "-Iinclude")] {
@@ -207,7 +203,7 @@ mod ci {
 
     #[test]
     fn exports_match_the_list_of_symbols() {
-        let library = compile("symbols", "gcc", &["-std=c11"], &["bindings/c/examples/lock.c"]);
+        let library = compile("symbols", "gcc", &["-std=c23"], &["bindings/c/examples/lock.c"]);
         let library = library.with_file_name("libfencelock.so");
         let output = Command::new("nm")
             .args(["--dynamic", "--defined-only", "--format=just-symbols"])

@@ -39,9 +39,8 @@ static int meet(void) {
 #endif
 
 // The lock protects a non-atomic counter.
-static void *count(void *unused) {
+static void *count(void *) {
   static const char *const names[] = {"n0", "n1", "n2"};
-  (void)unused;
   for (int i = 0; i < SECTIONS; i++) {
     fencelock_lease *lease = taken(client, names[i % 3]);
     counters[i % 3]++;
@@ -56,8 +55,7 @@ static int one_of(int32_t status, int32_t a, int32_t b, int32_t c) {
 }
 
 // Uses a lease that the others use, release and free at the same time.
-static void *share(void *unused) {
-  (void)unused;
+static void *share(void *) {
   for (int i = 0; i < ROUNDS; i++) {
     // One thread acquires the lease that all of them share.
     if (meet())

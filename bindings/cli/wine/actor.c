@@ -56,8 +56,8 @@ static void execute(const char *line) {
   } else if (sscanf(line, "kill %lu", &pid) == 1) {
     respond("killed", TerminateProcess(OpenProcess(PROCESS_TERMINATE, FALSE, pid), 1));
   } else if (sscanf(line, "suspend %lu", &pid) == 1) {
-    LONG(WINAPI * suspend)
-    (HANDLE) = (void *)GetProcAddress(GetModuleHandleA("ntdll"), "NtSuspendProcess");
+    LONG(WINAPI * suspend)(HANDLE) =
+        (void *)GetProcAddress(GetModuleHandleA("ntdll"), "NtSuspendProcess");
     respond("suspended", suspend(OpenProcess(PROCESS_SUSPEND_RESUME, FALSE, pid)) == 0);
   } else if (sscanf(line, "watch %lu", &pid) == 1) {
     respond("handle", (unsigned long)(size_t)OpenProcess(SYNCHRONIZE, FALSE, pid));
@@ -76,8 +76,7 @@ static void execute(const char *line) {
                                   NULL) != INVALID_HANDLE_VALUE);
   } else if (!strcmp(line, "parent")) {
     ULONG_PTR facts[6] = {0};
-    LONG(WINAPI * query)
-    (HANDLE, int, void *, ULONG, ULONG *) =
+    LONG(WINAPI * query)(HANDLE, int, void *, ULONG, ULONG *) =
         (void *)GetProcAddress(GetModuleHandleA("ntdll"), "NtQueryInformationProcess");
     query(GetCurrentProcess(), 0, facts, sizeof facts, NULL);
     respond("parent", (unsigned long)facts[5]);

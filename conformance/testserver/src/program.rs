@@ -50,7 +50,7 @@ fn unwrap_io<T>(result: std::io::Result<T>, path: &Path) -> T {
 /// errors, and returns its path.
 ///
 /// ```no_run
-/// let flags = ["-std=c11", "-fsanitize=address"];
+/// let flags = ["-std=c23", "-fsanitize=address"];
 /// let program = fencelock_testserver::compile("lock", "gcc", &flags,
 /// &["bindings/c/examples/lock.c"]);
 /// ```
