@@ -42,8 +42,8 @@ func chooseEngine(options *engine.ClientOptions) (engine.Engine, string, error) 
 
 // adviseNative extends the error for a URL that needs the C library with advice on how to get that library.
 func adviseNative(err error, options *engine.ClientOptions) error {
-	var failure *engine.Failure
-	if !errors.As(err, &failure) || !failure.NeedsNative {
+	failure, ok := errors.AsType[*engine.Failure](err)
+	if !ok || !failure.NeedsNative {
 		return err
 	}
 	advice := buildAdvice

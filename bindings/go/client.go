@@ -202,8 +202,8 @@ func (c *Client) ForceRelease(ctx context.Context, name string) (bool, error) {
 // withContextCause makes an [*Error] wrap the error and cause of ctx, if ctx is done. A cancellation by the context's
 // deadline becomes ErrTimeout.
 func withContextCause(ctx context.Context, err error) error {
-	var lockErr *Error
-	if !errors.As(err, &lockErr) {
+	lockErr, ok := errors.AsType[*Error](err)
+	if !ok {
 		return err
 	}
 	ended := contextError(ctx)

@@ -216,14 +216,10 @@ func TestEveryCallEndsWithItsContextWhileTheServerIsSilent(t *testing.T) {
 	const end = 50 * time.Millisecond
 	var closing sync.WaitGroup
 	defer closing.Wait()
-	inBackground := func(closeClient func()) {
-		closing.Add(1)
-		go func() { defer closing.Done(); closeClient() }()
-	}
 	for name, prepare := range contextCalls {
 		for _, want := range []error{context.DeadlineExceeded, context.Canceled} {
 			t.Run(fmt.Sprint(name, "/", want), func(t *testing.T) {
-				call := prepare(connectClosedBy(t, inBackground))
+				call := prepare(connectClosedBy(t, closing.Go))
 				ctx, cancel := context.WithCancel(t.Context())
 				if want == context.Canceled {
 					time.AfterFunc(end, cancel)
@@ -245,8 +241,8 @@ func TestContextCallsListsEveryCallWithAContext(t *testing.T) {
 		reflect.TypeFor[*Client](), reflect.TypeFor[*Lease](), reflect.TypeFor[*Leases](), reflect.TypeFor[*Election](),
 		reflect.TypeFor[*Locker](),
 	} {
-		for i := range kind.NumMethod() {
-			if method := kind.Method(i); method.Type.NumIn() > 1 && method.Type.In(1) == reflect.TypeFor[context.Context]() {
+		for method := range kind.Methods() {
+			if method.Type.NumIn() > 1 && method.Type.In(1) == reflect.TypeFor[context.Context]() {
 				names = append(names, kind.Elem().Name()+"."+method.Name)
 			}
 		}

@@ -52,7 +52,7 @@ func init() {
 	dropin.OfDropIn = func() any { return LockOption{named: engine.FlagOption("drop_in", true)} }
 	dropin.Invalid = invalidArgument
 	dropin.IsOfFullServer = func(err error) bool {
-		var ours *Error
-		return errors.As(err, &ours) && ours.isServerFull
+		ours, ok := errors.AsType[*Error](err)
+		return ok && ours.isServerFull
 	}
 }

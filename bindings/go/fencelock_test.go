@@ -184,13 +184,11 @@ func TestWaitersAcquireInOrder(t *testing.T) {
 	var order []int
 	var group sync.WaitGroup
 	for number := range 50 {
-		group.Add(1)
-		go func() {
-			defer group.Done()
+		group.Go(func() {
 			lease := mustLock(t, client, "a")
 			order = append(order, number)
 			expect(t, lease.Unlock(t.Context()), nil)
-		}()
+		})
 		for waiters := 0; waiters <= number; {
 			seen, err := client.Inspect(t.Context(), "a")
 			if err != nil {

@@ -1,3 +1,3 @@
 module github.com/fencelock/fencelock/bindings/go
 
-go 1.24
+go 1.27.0

@@ -31,7 +31,7 @@ type Lease struct {
 func newLease(ctx context.Context, client *Client, lock *engine.Lock, granted engine.Lease) *Lease {
 	renew := lock.Option("renew")
 	state := &holdingState{handle: granted, client: client, isRenewed: renew.Name == "" || renew.Number != 0}
-	lease := &Lease{holding: holding{holdingState: state, name: lock.Name, values: context.WithoutCancel(ctx)}, engine: granted}
+	lease := &Lease{holdingState: state, name: lock.Name, values: context.WithoutCancel(ctx), engine: granted}
 	lease.forgetWhenCollected()
 	return lease
 }

@@ -137,7 +137,7 @@ func newLeaseSet(leases Leases) *leaseSet {
 		sets[i] = client.engine.Join(byClient[client])
 	}
 	state.handle = engine.Combine(sets)
-	set := &leaseSet{holding: holding{holdingState: state, values: context.Background()}}
+	set := &leaseSet{holdingState: state, values: context.Background()}
 	if len(leases) > 0 {
 		set.name, set.values = leases[0].name, leases[0].values
 	}

@@ -64,7 +64,7 @@ func (c *Client) TryLock(ctx context.Context, name string, options ...LockOption
 
 // unlessBusy returns nil for the error of a single attempt that found a lock taken, and otherwise err.
 func unlessBusy(err error) error {
-	if lockErr := (*Error)(nil); errors.As(err, &lockErr) && lockErr.isBusy {
+	if lockErr, ok := errors.AsType[*Error](err); ok && lockErr.isBusy {
 		return nil
 	}
 	return err
@@ -131,8 +131,7 @@ func (c *Client) acquireUntraced(ctx context.Context, limit time.Duration, locks
 	}
 	if err != nil {
 		err = publicError(err)
-		var lockErr *Error
-		if errors.As(err, &lockErr) {
+		if lockErr, ok := errors.AsType[*Error](err); ok {
 			lockErr.measuredCode = lockErr.Code
 			lockErr.isBusy = limit == 0 && lockErr.Kind == ErrTimeout
 			if lockErr.Kind == ErrCancelled && len(locks) > 1 {

@@ -95,8 +95,8 @@ func (l *Locker) watch(lease *Lease) {
 func (l *Locker) acquire() (*Lease, error) {
 	for ; ; time.Sleep(lockerRetryDelay) {
 		lease, err := l.client.Lock(context.Background(), l.name, l.options...)
-		var lockErr *Error
-		if !errors.As(err, &lockErr) || !lockErr.Retryable {
+		lockErr, ok := errors.AsType[*Error](err)
+		if !ok || !lockErr.Retryable {
 			return lease, err
 		}
 		if lockErr.Kind != ErrTimeout {

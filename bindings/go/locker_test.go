@@ -53,9 +53,7 @@ func TestLockersOfOneLockExcludeEachOther(t *testing.T) {
 	var inside atomic.Int32
 	var all sync.WaitGroup
 	for number := range 40 {
-		all.Add(1)
-		go func() {
-			defer all.Done()
+		all.Go(func() {
 			locker := lockers[number%2]
 			locker.Lock()
 			defer locker.Unlock()
@@ -63,7 +61,7 @@ func TestLockersOfOneLockExcludeEachOther(t *testing.T) {
 				t.Error("not the only holder")
 			}
 			inside.Add(-1)
-		}()
+		})
 	}
 	all.Wait()
 	if isTaken(t, client, "a") || lockers[0].Lease() != nil {

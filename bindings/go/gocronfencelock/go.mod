@@ -1,21 +1,21 @@
 module github.com/fencelock/fencelock/bindings/go/gocronfencelock
 
-go 1.24.0
+go 1.27.0
 
 require (
 	github.com/fencelock/fencelock/bindings/go v0.1.0
 	github.com/fencelock/fencelock/bindings/go/goredisfencelock v0.1.0
-	github.com/go-co-op/gocron/v2 v2.16.5
+	github.com/go-co-op/gocron/v2 v2.23.2
 	github.com/google/uuid v1.6.0
-	github.com/redis/go-redis/v9 v9.18.0
+	github.com/redis/go-redis/v9 v9.24.1
 )
 
 require (
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
-	github.com/dgryski/go-rendezvous v0.0.0-20200823014737-9f7001d12a5f // indirect
 	github.com/jonboulle/clockwork v0.5.0 // indirect
 	github.com/robfig/cron/v3 v3.0.1 // indirect
-	go.uber.org/atomic v1.11.0 // indirect
+	go.uber.org/atomic v1.12.0 // indirect
+	golang.org/x/sys v0.51.0 // indirect
 )
 
 replace github.com/fencelock/fencelock/bindings/go => ../

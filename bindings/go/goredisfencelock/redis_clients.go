@@ -214,7 +214,7 @@ func joinHosts(addresses []string) (string, error) {
 }
 
 // sendsLogin reports whether go-redis authenticates. Without a password it stays the default user, unless the option
-// named by flag is set, which only newer versions of go-redis have.
+// named by flag is set.
 func sendsLogin(options any, flag, username, password string) bool {
 	return password != "" || username != "" && isSet(field(options, flag))
 }

@@ -12,8 +12,8 @@ import (
 // errNotResent ends go-redis' retries. It wraps no network error, which go-redis would retry.
 var errNotResent = errors.New("fencelock: fenced commands are not sent twice")
 
-// resendGuard keeps go-redis from repeating a script that may have run. go-redis 9.18 has no such option for one command.
-// But it marshals the arguments for each attempt, so the guard stands in for one argument, and fails the second time.
+// resendGuard keeps go-redis from repeating a script that may have run. go-redis marshals the arguments for each
+// attempt, so the guard stands in for one argument, and fails the second time.
 type resendGuard struct {
 	// script is the argument: the script's hash or source.
 	script  string
@@ -28,8 +28,7 @@ type resendGuard struct {
 // MarshalBinary returns the argument, unless an earlier attempt may have run.
 func (g *resendGuard) MarshalBinary() ([]byte, error) {
 	if last := g.cmd.Err(); g.wasSent && (g.isSingleServer || !isRefusedByCluster(last)) {
-		var reply redis.Error
-		if g.isSingleServer && !errors.As(last, &reply) {
+		if _, isReply := errors.AsType[redis.Error](last); g.isSingleServer && !isReply {
 			last = unknownOutcomeError()
 		}
 		g.failure = cmp.Or(g.failure, last, unknownOutcomeError())

@@ -142,9 +142,7 @@ func TestConcurrentCollectionsLoseNothing(t *testing.T) {
 	client := connect(t)
 	var running sync.WaitGroup
 	for range 4 {
-		running.Add(1)
-		go func() {
-			defer running.Done()
+		running.Go(func() {
 			for range 25 {
 				if err := errors.Join(
 					client.WithLock(t.Context(), "a", doNothing, fencelock.Group(t.Name())),
@@ -154,7 +152,7 @@ func TestConcurrentCollectionsLoseNothing(t *testing.T) {
 					t.Error(err)
 				}
 			}
-		}()
+		})
 	}
 	running.Wait()
 	if acquires := total(t, collect(t, reader), "fencelock.acquires"); acquires != 100 {

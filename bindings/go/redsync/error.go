@@ -32,14 +32,14 @@ type (
 func takenError() error { return &ErrTaken{Nodes: []int{0}} }
 
 func isTaken(err error) bool {
-	var found *ErrTaken
-	return errors.As(err, &found)
+	_, ok := errors.AsType[*ErrTaken](err)
+	return ok
 }
 
 // isRetryable reports whether another try may get the lock after this error.
 func isRetryable(err error) bool {
-	var ours *fencelock.Error
-	return isTaken(err) || errors.As(err, &ours) && ours.Retryable
+	ours, ok := errors.AsType[*fencelock.Error](err)
+	return isTaken(err) || ok && ours.Retryable
 }
 
 // toRedsyncError wraps an error in redsync's RedisError, except an invalid argument, which is not the server's fault.

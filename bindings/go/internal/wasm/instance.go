@@ -80,8 +80,7 @@ func (i *instance) Xread(path, length, to, capacity int32) int32 {
 	if err == nil {
 		return int32(count)
 	}
-	var failed *os.PathError
-	if errors.As(err, &failed) {
+	if failed, ok := errors.AsType[*os.PathError](err); ok {
 		err = failed.Err
 	}
 	return -1 - int32(copy(into, err.Error()))

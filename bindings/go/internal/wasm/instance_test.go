@@ -44,9 +44,7 @@ func TestClientsInMemoryExcludeEachOtherAcrossGoroutines(t *testing.T) {
 	var count int
 	for number := range clients {
 		s, label := inMemory(t, ""), fmt.Sprint(number)
-		group.Add(1)
-		go func() {
-			defer group.Done()
+		group.Go(func() {
 			for range rounds {
 				lock := engine.Lock{Name: "x", Options: []engine.Option{engine.TextOption("label", label)}}
 				leases, err := s.acquire(t.Context(), testredis.HangLimit, []engine.Lock{lock})
@@ -59,7 +57,7 @@ func TestClientsInMemoryExcludeEachOtherAcrossGoroutines(t *testing.T) {
 					return
 				}
 			}
-		}()
+		})
 	}
 	group.Wait()
 	if count != clients*rounds && !t.Failed() {

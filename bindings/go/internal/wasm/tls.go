@@ -166,8 +166,7 @@ var clientCertificateAlerts = []string{
 }
 
 func causeOf(to *endpoint, err error) int32 {
-	var failed handshakeError
-	if to.TLS == nil || !errors.As(err, &failed) {
+	if _, ok := errors.AsType[handshakeError](err); to.TLS == nil || !ok {
 		return causeNetwork
 	}
 	var (
@@ -223,8 +222,7 @@ func errorText(err error) string {
 	if errors.Is(err, io.EOF) {
 		return "the server closed the connection"
 	}
-	var network *net.OpError
-	if errors.As(err, &network) && network.Err != nil {
+	if network, ok := errors.AsType[*net.OpError](err); ok && network.Err != nil {
 		return network.Err.Error()
 	}
 	return err.Error()

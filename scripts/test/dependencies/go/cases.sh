@@ -5,13 +5,9 @@ scripts/setup/setup.sh rust redis go
 [[ ! -x "$TOOLS/go/bin/go" ]] || GO="$TOOLS/go/bin/go"
 [[ -n "${FENCELOCK_PREBUILT:-}" ]] || cargo build --quiet --locked -p fencelock-testserver
 
-# use_modules oldest|newest [TOOL]: TOOL is another version of Go.
+# use_modules oldest|newest
 use_modules() {
     export CGO_ENABLED=0
-    if [[ -n "${2:-}" ]]; then
-        GOTOOLCHAIN="$(head -n 1 "$(tool_folder "$2")/VERSION")"
-        export GOTOOLCHAIN
-    fi
     local path=github.com/fencelock/fencelock/bindings/go module minimum
     minimum="$(sed -n 's/^go //p' "$ROOT/bindings/go/go.mod")"
     printf 'module shop\n\ngo %s\n' "$minimum" >go.mod
@@ -39,4 +35,3 @@ use_modules() {
 
 check oldest use_modules oldest
 check newest use_modules newest
-! is_long || check "oldest, on the oldest Go" use_modules oldest go-1.24
