@@ -182,7 +182,7 @@ fn js_runtime(name: &str, options: &[&str]) -> Command {
 
 static C_DRIVER: LazyLock<PathBuf> = LazyLock::new(|| {
     let sources = ["conformance/drivers/c_driver.c", "conformance/drivers/c_line.c"];
-    fencelock_testserver::compile("c_driver", "cc", &["-std=c11"], &sources)
+    fencelock_testserver::compile("c_driver", "cc", &["-std=c23"], &sources)
 });
 
 /// Options that let Ruby find the `ffi` gem without `RubyGems`, which takes half of the startup
@@ -190,7 +190,7 @@ static C_DRIVER: LazyLock<PathBuf> = LazyLock::new(|| {
 static RUBY_OPTIONS: LazyLock<Vec<String>> = LazyLock::new(|| {
     let options = r#"puts "--disable-gems", $LOAD_PATH.map { |folder| "-I#{folder}" }"#;
     let output = Command::new("ruby").args(["-rffi", "-rlogger", "-e", options]).output();
-    let output = output.map(|output| output.stdout).unwrap_or_default();
+    let output = output.map_or_default(|output| output.stdout);
     String::from_utf8_lossy(&output).lines().map(str::to_owned).collect()
 });
 

@@ -100,8 +100,7 @@ impl Conditions {
     /// Consumes one pending cut, and returns whether there was one.
     fn take_cut(&self) -> bool {
         let less = |pending_cuts: u64| pending_cuts.checked_sub(1);
-        let took =
-            self.pending_cuts.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok();
+        let took = self.pending_cuts.try_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok();
         if took {
             self.counters.cut.fetch_add(1, Ordering::Relaxed);
         }

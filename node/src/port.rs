@@ -362,7 +362,7 @@ impl Inner {
 
     /// Returns the outcomes with a waiting caller. Others are dropped, which releases their leases.
     fn fetch(&self) -> Fetched {
-        let outcomes = self.queue.borrow().as_ref().map(Completions::fetch).unwrap_or_default();
+        let outcomes = self.queue.borrow().as_ref().map_or_default(Completions::fetch);
         let mut fetched = Fetched::default();
         for (id, outcome) in outcomes {
             // A garbage-collected lease has left `leases`, but its signal may still have a listener.

@@ -105,7 +105,7 @@ impl Failure {
 
     /// `lock` is `None` for an acquire of several locks, which may have waited for any of them.
     pub(crate) fn cancelled(lock: Option<&str>) -> Self {
-        let prefix = lock.map(|lock| format!("lock {lock:?}: ")).unwrap_or_default();
+        let prefix = lock.map_or_default(|lock| format!("lock {lock:?}: "));
         let message = format!("{prefix}the wait was cancelled; nothing is left behind");
         Self { lock: lock.map(str::to_owned), ..Self::new(ErrorKind::Cancelled, message) }
     }

@@ -98,7 +98,7 @@ impl<T: Kind> Registry<T> {
     /// Allocates a slot that was never used, and creates its chunk if needed.
     fn allocate_new(&'static self) -> Option<(u32, &'static Slot<T>)> {
         let take = |count| (count < MAX_SLOTS).then_some(count + 1);
-        let index = self.count.fetch_update(Ordering::AcqRel, Ordering::Acquire, take).ok()?;
+        let index = self.count.try_update(Ordering::AcqRel, Ordering::Acquire, take).ok()?;
         let (number, _) = Self::locate(index);
         let chunk = &self.chunks[number];
         if chunk.load(Ordering::Acquire).is_null() {
@@ -202,7 +202,7 @@ pub(crate) fn find<T: Kind>(handle: *const T::Opaque) -> Result<HandleRef<T>, Fa
     let index = low_half(handle) & (MAX_SLOTS - 1);
     let slot = T::registry().slot(index).ok_or_else(freed)?;
     let use_it = |state| (state >> 32 == generation && state & LIVE != 0).then_some(state + 1);
-    let used = slot.state.fetch_update(Ordering::Acquire, Ordering::Relaxed, use_it);
+    let used = slot.state.try_update(Ordering::Acquire, Ordering::Relaxed, use_it);
     used.map(|_| HandleRef { slot, index }).map_err(|_| freed())
 }
 

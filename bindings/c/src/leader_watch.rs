@@ -34,7 +34,7 @@ impl LeaderWatch {
     /// Returns the id of the leader that was reported last, which is empty if nobody led.
     fn known(&self) -> Option<String> {
         let last = self.last.load_full()?;
-        Some(last.holder.as_ref().map(|leader| leader.id.clone()).unwrap_or_default())
+        Some(last.holder.as_ref().map_or_default(|leader| leader.id.clone()))
     }
 }
 

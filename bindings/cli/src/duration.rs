@@ -19,7 +19,7 @@ pub(crate) fn parse_server_timeout(text: &str) -> Result<Duration, String> {
 
 /// Parses `--once-every`. The engine gets half of this period, and would name the range of that half.
 pub(crate) fn parse_once_every(text: &str) -> Result<Duration, String> {
-    let range = Duration::from_millis(100)..=Duration::from_secs(732 * 86_400);
+    let range = Duration::from_millis(100)..=Duration::from_hours(732 * 24);
     parse_within(text, &range, "give the time from one run to the next: 100ms to 732d")
 }
 

@@ -61,7 +61,7 @@ pub(crate) fn row(lock: &Inspection, keeper: Option<&Transaction>) -> [String; 5
             }
         },
         first.and_then(held_for).unwrap_or_default(),
-        first.map(fence).unwrap_or_default(),
+        first.map_or_default(fence),
         lock.waiters.to_string(),
     ]
 }
@@ -107,11 +107,11 @@ pub(crate) fn and_more(count: u64) -> String {
 
 /// Formats a time for a table; an unknown time is empty.
 pub(crate) fn time(time: Option<Duration>) -> String {
-    time.map(duration::format_duration).unwrap_or_default()
+    time.map_or_default(duration::format_duration)
 }
 
 pub(crate) fn fence(holder: &Holder) -> String {
-    holder.fence.map(|fence| fence.to_string()).unwrap_or_default()
+    holder.fence.map_or_default(|fence| fence.to_string())
 }
 
 /// Formats how long the holder has held the lock.
@@ -127,7 +127,7 @@ pub(crate) fn describe_hold(holder: &Holder) -> String {
 }
 
 pub(crate) fn describe_holder(holder: &Holder) -> String {
-    let fence = holder.fence.map(|fence| format!(", fencing token {fence}")).unwrap_or_default();
+    let fence = holder.fence.map_or_default(|fence| format!(", fencing token {fence}"));
     describe_hold(holder) + &fence
 }
 

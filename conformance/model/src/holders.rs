@@ -67,7 +67,7 @@ impl Server {
             grants.extend(infos.iter().filter_map(|(token, info)| {
                 let fence = std::str::from_utf8(info).ok()?.split(' ').next()?.parse().ok()?;
                 // A fence of 0 marks a holder whose grant was not recorded.
-                Some(Record { token: Token::parse(token)?, fence }).filter(|_| fence > 0)
+                (fence > 0).then_some(Record { token: Token::parse(token)?, fence })
             }));
         }
         grants.sort_by_key(|grant| grant.fence);

@@ -75,7 +75,7 @@ impl World {
             let passed =
                 first.find(|entry| entry.lives && !entry.token.as_ref().is_some_and(entered));
             if let Some(passed) = passed {
-                let passed = passed.token.as_ref().map(token_name).unwrap_or_default();
+                let passed = passed.token.as_ref().map_or_default(token_name);
                 let got = token_name(got);
                 ctx.violate(Rule::QueueOrder, format!("{got} got the lock before {passed}"));
             }
@@ -103,7 +103,7 @@ impl World {
             let left = first
                 .filter(|entry| entry.gets_message && (joins.is_none() || entry.token != joins));
             if let Some(left) = left {
-                let left = left.token.as_ref().map(token_name).unwrap_or_default();
+                let left = left.token.as_ref().map_or_default(token_name);
                 ctx.violate(
                     Rule::HandOver,
                     format!("{} left {left} waiting, although the lock is available", call.name),

@@ -411,7 +411,7 @@ impl<'a> Call<'a> {
         let args = self.args;
         let hash = self.hash_or_insert()?;
         let mut added = 0;
-        for pair in args[2..].chunks_exact(2) {
+        for pair in args[2..].as_chunks::<2>().0 {
             added += usize::from(hash.insert(pair[0].clone(), pair[1].clone()).is_none());
         }
         Ok(count_reply(added))
@@ -441,7 +441,7 @@ impl<'a> Call<'a> {
             return Err(syntax_error());
         }
         let mut scores = Vec::with_capacity(pairs.len() / 2);
-        for pair in pairs.chunks_exact(2) {
+        for pair in pairs.as_chunks::<2>().0 {
             // A real server rounds scores beyond 2^53.
             match integer(&pair[0]) {
                 Ok(score) if score.unsigned_abs() <= 1 << 53 => scores.push((score, &pair[1])),

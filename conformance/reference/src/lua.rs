@@ -229,13 +229,13 @@ fn prepare(session: &Rc<RefCell<ScriptRun>>) -> mlua::Result<Lua> {
         to_lua(lua, Reply::Error(format!("{code}{message}")))
     };
     redis.set("error_reply", lua.create_function(error_reply)?)?;
-    let status_reply = |lua: &Lua, status: mlua::String| {
+    let status_reply = |lua: &Lua, status: mlua::LuaString| {
         let table = lua.create_table()?;
         table.raw_set("ok", status)?;
         Ok(table)
     };
     redis.set("status_reply", lua.create_function(status_reply)?)?;
-    let sha1hex = |_: &Lua, text: mlua::String| {
+    let sha1hex = |_: &Lua, text: mlua::LuaString| {
         Ok(sha1_smol::Sha1::from(&text.as_bytes()[..]).digest().to_string())
     };
     redis.set("sha1hex", lua.create_function(sha1hex)?)?;

@@ -100,7 +100,7 @@ impl World<'_> {
                 Disturbance { until, outage, is_noticed_late, ..of_client }
             }
             "partition" => {
-                let node = Some(node).filter(|_| rng.one_in(2));
+                let node = rng.one_in(2).then_some(node);
                 self.io.network.holds.push(hold(Some(client), node, HoldKind::Partition));
                 Disturbance { shard: node.and(shard), outage: length + ms(1_000), ..of_client }
             }

@@ -17,7 +17,7 @@ use crate::timeline::Timeline;
 use crate::violation::{Rule, Violation};
 
 /// The time since 1970 at which each run starts.
-pub const START: Duration = Duration::from_secs(1_800_000_000);
+pub const START: Duration = Duration::from_hours(500_000);
 
 /// A simulated server's access to the rest of the simulation.
 #[derive(Debug)]
@@ -77,7 +77,7 @@ impl Io {
     /// Records whom a server has as the election's leader, as it serves a request for that lock.
     pub fn observe_leader(&mut self, leader: impl FnOnce() -> Option<Holder>) {
         if let Some(leaders) = &mut self.leaders {
-            leaders.push((self.now, leader().map(|leader| leader.id).unwrap_or_default()));
+            leaders.push((self.now, leader().map_or_default(|leader| leader.id)));
         }
     }
 

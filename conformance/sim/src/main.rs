@@ -119,7 +119,7 @@ fn value<T>(
 impl Options {
     /// Prints a failure. Its last line is the command that repeats it, which needs the planted bug.
     fn print(&self, failure: &Failure) {
-        let bug = self.bug.map(|bug| format!(" BUG={bug:?}")).unwrap_or_default();
+        let bug = self.bug.map_or_default(|bug| format!(" BUG={bug:?}"));
         let load = (self.load != Load::Usual).then(|| format!(" LOAD={:?}", self.load));
         let load = load.unwrap_or_default();
         println!("{failure}{load}{bug}\n");
@@ -191,8 +191,7 @@ fn search(options: &Options) -> bool {
                 options.print(&shrink(plan, violation));
                 break;
             }
-            let overload =
-                plan.overload.map(|overload| format!(" {overload:?}")).unwrap_or_default();
+            let overload = plan.overload.map_or_default(|overload| format!(" {overload:?}"));
             println!("{} {}{overload}: {violation}", plan.backend.name, plan.seed);
         }
         ([search.runs, search.leases, failures], search.tally)

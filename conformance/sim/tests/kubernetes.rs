@@ -61,7 +61,7 @@ fn the_fake_answers_as_the_real_server_does() {
         let query = format!("fieldManager={manager}");
         let theirs = real.cluster.request(method, &format!("{}?{query}", real.path(name)), &body);
         let request = Request { method: method.to_owned(), name: name.to_owned(), query, body };
-        let ours = fake.serve(&request, Duration::from_secs(1_800_000_000));
+        let ours = fake.serve(&request, Duration::from_hours(500_000));
         assert_eq!(
             essence(ours, &mut versions[0]),
             essence(theirs, &mut versions[1]),

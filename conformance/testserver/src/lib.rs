@@ -356,7 +356,7 @@ pub fn create_dir() -> PathBuf {
 
 /// Starts the server's process and waits until this very process answers on the port.
 fn launch(port: u16, dir: &Path, args: &[String], clock: Option<&Clock>) -> Result<Child, String> {
-    let environment = clock.map(Clock::environment).unwrap_or_default();
+    let environment = clock.map_or_default(Clock::environment);
     let mut child = process::spawn(port, dir, args, &environment)?;
     let give_up = Instant::now() + HANG_LIMIT;
     let reason = loop {

@@ -136,7 +136,7 @@ impl TestGroup {
             let known: Vec<HashMap<String, String>> =
                 query(sentinel, &["SENTINEL", which, NAME]).unwrap_or_default();
             let ready = |one: &HashMap<String, String>| {
-                let flags = one.get("flags").map(String::as_str).unwrap_or_default();
+                let flags = one.get("flags").map_or_default(String::as_str);
                 !flags.contains("down") && !flags.contains("disconnected")
             };
             known.len() == count && known.iter().all(ready)

@@ -139,7 +139,7 @@ impl LeaderWatch {
     }
 
     pub(crate) fn record(&mut self, seen: Inspection) -> Option<Holder> {
-        self.known = Some(seen.holder.as_ref().map(|leader| leader.id.clone()).unwrap_or_default());
+        self.known = Some(seen.holder.as_ref().map_or_default(|leader| leader.id.clone()));
         seen.holder
     }
 }

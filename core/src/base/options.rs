@@ -22,7 +22,7 @@ pub const MAX_NAME_BYTES: usize = 512;
 /// The shortest TTL.
 pub const MIN_TTL: Duration = Duration::from_millis(50);
 /// The longest TTL.
-pub const MAX_TTL: Duration = Duration::from_secs(24 * 3600);
+pub const MAX_TTL: Duration = Duration::from_hours(24);
 /// The default TTL on every backend but Kubernetes. `Client::default_ttl` has that of a client.
 pub const DEFAULT_TTL: Duration = Duration::from_secs(10);
 /// The longest TTL of a lease that is renewed. A longer one is nearly always a mistake in the unit,
@@ -41,7 +41,7 @@ const MAX_GROUP_BYTES: usize = 64;
 /// The shortest period of a job. A shorter one is nearly always a mistake in the unit.
 const MIN_PERIOD: Duration = Duration::from_secs(1);
 /// The longest time for which a finished job is remembered, and the longest period.
-const MAX_KEEP: Duration = Duration::from_secs(366 * 24 * 3600);
+const MAX_KEEP: Duration = Duration::from_hours(366 * 24);
 
 pub(crate) fn check_ttl(ttl: Duration) -> Result<()> {
     if ttl < MIN_TTL || ttl > MAX_TTL {

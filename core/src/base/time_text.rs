@@ -7,7 +7,7 @@ const UNITS: [(&str, Duration); 5] = [
     ("s", Duration::from_secs(1)),
     ("m", Duration::from_secs(60)),
     ("h", Duration::from_secs(3600)),
-    ("d", Duration::from_secs(86_400)),
+    ("d", Duration::from_hours(24)),
 ];
 const NANOS_PER_SECOND: u128 = 1_000_000_000;
 

@@ -9,7 +9,7 @@ use crate::base::error::{Error, Result};
 use crate::protocol::Holder;
 
 /// How long a finished job is remembered by default.
-pub(crate) const DEFAULT_KEEP: Duration = Duration::from_secs(7 * 24 * 3600);
+pub(crate) const DEFAULT_KEEP: Duration = Duration::from_hours(7 * 24);
 
 /// The first and the longest delay before a failed request about a marker is retried.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(50);

@@ -364,7 +364,7 @@ impl<C> LingerTable<C> {
         let LingerStage::Held(outer) = &mut self.stage else { return };
         if outer.holder.is_some_and(|holder| holder.id == id) {
             outer.holder = None;
-            self.unused_since = Some(now).filter(|_| self.waiting.is_empty());
+            self.unused_since = self.waiting.is_empty().then_some(now);
             self.serve(now, effects);
         }
     }

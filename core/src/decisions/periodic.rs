@@ -18,7 +18,7 @@ pub(crate) const MARKER_SUFFIX: &str = ":every:done";
 
 /// How long a marker outlasts its job's next two periods, so that an operator can see that the job
 /// has stopped.
-const RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
+const RETENTION: Duration = Duration::from_hours(30 * 24);
 
 /// The name of the done marker for the periodic job with this name.
 pub fn periodic_marker_of(job: &str) -> String {

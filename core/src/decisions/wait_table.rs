@@ -302,10 +302,7 @@ impl<C> WaitTable<C> {
 
     /// The ids in one of a lock's lists, up to and including this moment.
     fn due_by(&self, name: &str, list: List, moment: Moment) -> Vec<u64> {
-        self.loops
-            .get(name)
-            .map(|wait_loop| wait_loop.index.due_by(list, moment))
-            .unwrap_or_default()
+        self.loops.get(name).map_or_default(|wait_loop| wait_loop.index.due_by(list, moment))
     }
 
     /// The ids of all matching waiters, in order.

@@ -66,7 +66,7 @@ fn fails_after(error: &Error, until: Moment, outage: Duration) -> bool {
     let (mut now, mut failed) = (START, false);
     while !failed && now < START + outage {
         let next = plan(&mut table, now);
-        let responses = next.task.map(|task| task.split_response(Err(down()))).unwrap_or_default();
+        let responses = next.task.map_or_default(|task| task.split_response(Err(down())));
         let effects = table.handle_responses(responses, now, Token::generate);
         failed = effects.iter().any(|effect| matches!(effect, WaitEffect::Fail { .. }));
         now = next.next.min(now + Duration::from_secs(1));

@@ -90,7 +90,7 @@ fn the_limit_of_readers_counts_only_those_that_are_left() {
         .execute_batch("DELETE FROM sharer WHERE token = (SELECT min(token) FROM sharer)")
         .unwrap();
     assert_eq!([has_room(39), has_room(40)], [false, true]);
-    super::tidying::tidy(&store, 1, std::time::Duration::from_secs(1_800_000_000)).unwrap();
+    super::tidying::tidy(&store, 1, std::time::Duration::from_hours(500_000)).unwrap();
     assert!(
         !store.prepare("SELECT 1 FROM meta WHERE key = 'readers:x'").unwrap().exists([]).unwrap()
     );

@@ -99,7 +99,7 @@ mod tests {
     use crate::protocol::ledger::{AcquireRequest, ClaimStatus, Ledger, Requester};
 
     const SECOND: Duration = Duration::from_secs(1);
-    const DAY: Duration = Duration::from_secs(24 * 3600);
+    const DAY: Duration = Duration::from_hours(24);
 
     /// A store whose Unix time is set by hand. Its boot clock stands still at 1,000 ns.
     struct Store {
@@ -111,7 +111,7 @@ mod tests {
         fn new() -> Self {
             let connection = Connection::open_in_memory().unwrap();
             schema::set_up(&connection, "x", &BootClock::read()).unwrap();
-            Self { connection, time: Duration::from_secs(1_800_000_000) }
+            Self { connection, time: Duration::from_hours(500_000) }
         }
 
         /// Acquires and releases a lock, and returns the fence.

@@ -72,7 +72,7 @@ impl SetHandle {
         let form = |session: &Arc<Session>| {
             session.state().client.form_set(leases.collect(), Moment::now())
         };
-        let id = first.session.get().map(form).unwrap_or_default();
+        let id = first.session.get().map_or_default(form);
         Self { session: first.session.clone(), id, name: first.info.claim.name.clone() }
     }
 

@@ -32,10 +32,7 @@ impl Client {
 
     /// The lease's owner token, which is a secret; empty for an unknown lease.
     pub fn owner_token(&self, lease: u32) -> String {
-        self.inner
-            .lease_info(LeaseId(lease))
-            .map(|info| info.claim.owner_token())
-            .unwrap_or_default()
+        self.inner.lease_info(LeaseId(lease)).map_or_default(|info| info.claim.owner_token())
     }
 
     /// The lease's slot; 0 for a lock without slots.

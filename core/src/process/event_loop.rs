@@ -245,7 +245,7 @@ impl SharedLoop {
 
     /// Takes the readiness events since the last call.
     fn ready(&self) -> ReadyEvents {
-        self.poll().map(|mut poll| poll.take()).unwrap_or_default()
+        self.poll().map_or_default(|mut poll| poll.take())
     }
 
     fn connections(&self) -> MutexGuard<'_, Connections> {

@@ -120,7 +120,7 @@ mod tests {
     /// Returns the indexes of the settings that count as skips. A setting is the time that timers
     /// have counted before it, the time in suspend, and the wall clock's step, all in ms.
     fn skips(settings: &[(u64, u64, i64)]) -> Vec<usize> {
-        let mut now = Clocks { wall: Duration::from_secs(1_800_000_000), ..Clocks::read() };
+        let mut now = Clocks { wall: Duration::from_hours(500_000), ..Clocks::read() };
         let mut detector = SkipDetector::new(now);
         let is_skip = |index: &usize| {
             let (elapsed, suspended, step) = settings[*index];

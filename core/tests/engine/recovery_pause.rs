@@ -44,7 +44,7 @@ pub(crate) fn names_pause(error: &Error) -> bool {
 /// Waits until the server has the lease again, without a call by its holder.
 pub(crate) fn await_restored(observer: &Client, lease: &Lease) {
     eventually("the lease is restored", || {
-        let holders = observer.inspect(lease.name()).map(|seen| seen.holders).unwrap_or_default();
+        let holders = observer.inspect(lease.name()).map_or_default(|seen| seen.holders);
         holders.iter().any(|of| (of.fence, of.slot) == (Some(lease.fence()), lease.slot()))
     });
     assert!(lease.is_held());

@@ -21,7 +21,7 @@ const IDENTITIES: u8 = 6;
 const NAMES: [&str; IDENTITIES as usize] =
     [HOST, "shop.test", "*.test", "db.shop.test.other.test", "*.db.shop.test", WILDCARD];
 /// The start of 2030.
-const NOW: Duration = Duration::from_secs(1_893_456_000);
+const NOW: Duration = Duration::from_hours(525_960);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {

@@ -99,7 +99,7 @@ impl Supervisor<'_> {
                 Ok(Event::SpawnFailed(code, why)) => return Err(Failure::new(code, why)),
                 Ok(Event::CommandExited(with)) => {
                     outcome.code = Some(with);
-                    left_behind = Some(Instant::now()).filter(|_| self.prints_notices);
+                    left_behind = self.prints_notices.then_some(Instant::now());
                 }
                 Ok(Event::Detached) => self.guard.detach(),
                 Ok(Event::FamilyExited) | Err(RecvTimeoutError::Disconnected) => {

@@ -44,7 +44,7 @@ impl Caller {
         if let Some(call) = self.call.take_if(|call| call.result.is_some()) {
             match call.result {
                 Some(Event::Told { inspection, .. }) => {
-                    let leader = inspection.holder.map(|holder| holder.id).unwrap_or_default();
+                    let leader = inspection.holder.map_or_default(|holder| holder.id);
                     self.check_report(&leader, call.began, cx);
                     (self.watch.known, self.watch.missed) = (Some(leader), None);
                     self.continue_watch(process, cx);
@@ -129,7 +129,7 @@ impl Caller {
     /// Checks that the watch has not missed the present leader for too long.
     fn check_delay(&mut self, cx: &mut Context<'_>) {
         let now = cx.io.now;
-        let leader = cx.deployment.holder(ELECTION, now).map(|it| it.id).unwrap_or_default();
+        let leader = cx.deployment.holder(ELECTION, now).map_or_default(|it| it.id);
         if self.watch.known.as_ref() == Some(&leader) || self.is_watch_disturbed(now, cx) {
             self.watch.missed = None;
             return;

@@ -109,7 +109,10 @@ impl Caller {
             let message = format!("{} has not waited for the end of a pause: {error}", self.id);
             cx.io.fail(Rule::Patience, Some(&lock), message);
         }
-        if error.kind() == ErrorKind::AcquireTimeout && !is_disturbed {
+        // A set whose earlier locks have used its time up names that cause. It may end before the
+        // server has answered for its last lock.
+        let is_slow_set = error.to_string().contains("which was only enough for");
+        if error.kind() == ErrorKind::AcquireTimeout && !is_disturbed && !is_slow_set {
             self.check_named_holder(error, cx);
         }
         if self.step == Step::Acquire && self.role != Role::Adopter {

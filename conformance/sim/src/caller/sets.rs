@@ -183,8 +183,7 @@ impl Caller {
     /// Checks the result of a set's release as that of each lock. For an error, it selects the lock that
     /// the error names.
     pub(super) fn check_set_release(&mut self, result: &Event, cx: &mut Context<'_>) {
-        let released =
-            self.set.as_mut().map(|set| std::mem::take(&mut set.released)).unwrap_or_default();
+        let released = self.set.as_mut().map_or_default(|set| std::mem::take(&mut set.released));
         let found = match result {
             _ if released.is_empty() => return,
             Event::Failed { error, .. } => {

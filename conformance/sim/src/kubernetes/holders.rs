@@ -51,7 +51,7 @@ impl Locks {
     }
 
     pub(super) fn state(&self, lock: &str) -> LockState {
-        self.0.get(lock).map(|(.., state)| state.clone()).unwrap_or_default()
+        self.0.get(lock).map_or_default(|(.., state)| state.clone())
     }
 }
 

@@ -21,6 +21,7 @@ const LOCK_TIMEOUT: Error = Error("55P03", "canceling statement due to lock time
 type Result<T> = std::result::Result<T, Option<Error>>;
 
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "the states are independent")]
 pub(super) struct Session {
     pub(super) pid: Pid,
     pub(super) node: NodeId,

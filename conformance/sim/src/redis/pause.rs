@@ -259,7 +259,7 @@ impl Redis {
         before: Option<Arc<[u8]>>,
     ) {
         let after = self.servers[node].keyspace.get(key);
-        let Some(pause) = Some(&mut self.pause).filter(|_| after != before) else { return };
+        let Some(pause) = (after != before).then_some(&mut self.pause) else { return };
         if script == "force_release" {
             return pause.forced.extend(before.map(|token| (token, node, io.now)));
         }

@@ -151,7 +151,9 @@ impl Redis {
             _ => {}
         }
         let locks = match &*name {
-            "force_release" | "reclaim" | "reclaim_batch" => keys.chunks_exact(6).collect(),
+            "force_release" | "reclaim" | "reclaim_batch" => {
+                keys.as_chunks::<6>().0.iter().collect()
+            }
             _ => Vec::new(),
         };
         let holders: Vec<_> =
@@ -209,7 +211,7 @@ pub(super) fn describe(words: &[Vec<u8>]) -> String {
         b"EVAL" => name_in(script),
         b"EVALSHA" => HASHES.with_borrow(|hashes| {
             let source = hashes.iter().find(|(_, hash)| hash.as_bytes() == script);
-            source.map(|(source, _)| name_in(source)).unwrap_or_default()
+            source.map_or_default(|(source, _)| name_in(source))
         }),
         _ => return shown(words),
     };

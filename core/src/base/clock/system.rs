@@ -15,7 +15,7 @@ impl Moment {
     /// Converts this moment for Tokio's timers. Those pause during system suspend, which is harmless:
     /// they only wake the engine, which then reads the boot clock again.
     pub(crate) fn to_tokio_instant(self) -> tokio::time::Instant {
-        let ahead = self.since(Self::now()).min(Duration::from_secs(24 * 3600));
+        let ahead = self.since(Self::now()).min(Duration::from_hours(24));
         tokio::time::Instant::now() + ahead
     }
 }

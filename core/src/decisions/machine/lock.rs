@@ -13,7 +13,7 @@ use crate::decisions::done_markers::mark_of;
 use crate::decisions::periodic::periodic_marker_of;
 use crate::protocol::{Claim, Mode};
 
-const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+const CENTURY: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// A lock's name and options, and any further locks that are acquired together with it.
 #[derive(Clone, Debug)]

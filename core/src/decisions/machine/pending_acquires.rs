@@ -514,7 +514,7 @@ impl Machine {
     pub(super) fn release_earlier_locks(&mut self, caller: Caller) -> bool {
         // An acquire with phases may go on after its wait.
         let acquire = self.pending_acquires.get(&caller).filter(|acquire| acquire.phases.is_none());
-        let taken = acquire.map(|acquire| acquire.taken.clone()).unwrap_or_default();
+        let taken = acquire.map_or_default(|acquire| acquire.taken.clone());
         for &lease in &taken {
             self.release_unreturned(lease);
         }

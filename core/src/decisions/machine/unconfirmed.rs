@@ -116,12 +116,12 @@ impl Unconfirmed {
         if self.by_lock.is_empty() {
             return Undos::default();
         }
-        self.by_lock.get(lock).map(|requests| requests.up_to(*self.last_number)).unwrap_or_default()
+        self.by_lock.get(lock).map_or_default(|requests| requests.up_to(*self.last_number))
     }
 
     /// Returns those of a lock's requests that are still unconfirmed.
     pub(super) fn remaining(&self, lock: &str, undos: Undos) -> Undos {
-        self.by_lock.get(lock).map(|requests| requests.up_to(undos.last)).unwrap_or_default()
+        self.by_lock.get(lock).map_or_default(|requests| requests.up_to(undos.last))
     }
 
     /// Removes a request, and returns the attempts that waited only for it.

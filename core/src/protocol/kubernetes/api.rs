@@ -402,7 +402,7 @@ impl Api {
             // Writing to a String cannot fail.
             let _ = write!(text, "Authorization: Bearer {token}\r\n");
         }
-        let body = call.body.as_ref().map(Value::to_string).unwrap_or_default();
+        let body = call.body.as_ref().map_or_default(Value::to_string);
         if !body.is_empty() {
             let length = body.len();
             let _ = write!(text, "Content-Type: application/{format}\r\n");

@@ -82,7 +82,7 @@ impl Leases {
         if state.guard.as_ref().is_some_and(|guard| guard.token == token) {
             return;
         }
-        let version = state.view.as_ref().map(|view| view.version.clone()).unwrap_or_default();
+        let version = state.view.as_ref().map_or_default(|view| view.version.clone());
         state.guard = Some(Guard { token, since: now(), version, cover: Cover::None });
         let (leases, lock) = (self.clone(), lock.clone());
         spawn(async move {

@@ -38,7 +38,7 @@ pub(super) fn id_of(token: &Token) -> String {
 
 /// The `holderIdentity` of a claim. The id is first, as it alone says who holds the lock.
 pub(super) fn identity_of(token: &Token, host: Option<&str>) -> String {
-    let host = host.map(|host| format!("{HOST_SEPARATOR}{host}")).unwrap_or_default();
+    let host = host.map_or_default(|host| format!("{HOST_SEPARATOR}{host}"));
     format!("{HOLDER}{}{host}", id_of(token))
 }
 

@@ -152,7 +152,7 @@ pub(super) fn release(holder: &str, time: Duration) -> Value {
 
 /// Adds a waiter. `clearing` has the places to remove, and the time at which that happens.
 pub(super) fn join(name: &str, place: &Place, clearing: Option<(&[Place], Duration)>) -> Value {
-    let others = clearing.map(|(others, _)| others).unwrap_or_default();
+    let others = clearing.map_or_default(|(others, _)| others);
     let mut patch = leave(others.iter().map(|other| &other.id));
     let notes = &mut patch["metadata"]["annotations"];
     notes[NAME] = name.into();

@@ -15,7 +15,7 @@ use super::takeover::{Times, next_renew_time, wait};
 use super::tidy::is_unused;
 use crate::base::clock::Moment;
 
-const STAMP: Duration = Duration::from_secs(1_800_000_000);
+const STAMP: Duration = Duration::from_hours(500_000);
 
 fn ms(count: u64) -> Duration {
     Duration::from_millis(count)

@@ -20,7 +20,7 @@ use crate::protocol::tasks::{InFlightGuard, now, sleep, spawn};
 /// the server's clock is set back by as much.
 pub(super) const UNUSED_TIME: Duration = Duration::from_secs(3600);
 /// The time between two sweeps of one client.
-const PERIOD: Duration = Duration::from_secs(1800);
+const PERIOD: Duration = Duration::from_mins(30);
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How many deletions a closing client waits for: more than a scheduled job creates Leases.
 const DELETIONS_BEFORE_CLOSE: usize = 4;

@@ -28,7 +28,7 @@ struct TestClient {
 
 /// Returns stores whose wall clock is frozen.
 fn stores() -> Arc<Stores> {
-    Arc::new(Stores::new(|| Duration::from_secs(1_800_000_000)))
+    Arc::new(Stores::new(|| Duration::from_hours(500_000)))
 }
 
 fn second(number: u64) -> Moment {

@@ -34,7 +34,7 @@ impl PostgresService {
                 Call::names([name, fence, end.clone(), like, unlike.clone(), examined, returned])
             };
             let page = self.read_call(&self.main, call, deadline).await?;
-            let page = page.map(|reply| reply.rows).unwrap_or_default();
+            let page = page.map_or_default(|reply| reply.rows);
             let mut has_more = page.len() == MAX_RETURNED;
             for row in page {
                 let Ok([Some(name), Some(fence), Some(is_wanted), Some(is_last)]) =

@@ -80,6 +80,7 @@ fn waits_for_disk(claim: &Claim) -> bool {
 
 /// A statement with its values.
 #[derive(Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "the properties are independent")]
 pub(super) struct Call {
     statement: Statement,
     values: Vec<Option<String>>,

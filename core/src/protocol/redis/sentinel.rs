@@ -156,7 +156,7 @@ pub(crate) fn read_groups(groups: &Reply) -> Vec<Primary> {
     let read = |group: &Reply| {
         let Reply::List(fields) = group else { return None };
         let field = |name: &str| {
-            fields.chunks_exact(2).find(|pair| pair[0].text() == Some(name))?[1].text()
+            fields.as_chunks::<2>().0.iter().find(|pair| pair[0].text() == Some(name))?[1].text()
         };
         let count = |name: &str| field(name)?.parse::<u32>().ok();
         let other_sentinels = count("num-other-sentinels");

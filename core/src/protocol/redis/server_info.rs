@@ -27,8 +27,9 @@ impl<'a> ServerInfo<'a> {
             let mode = reply.text().and_then(|info| info.lines().find_map(mode));
             return Self { mode, ..Self::default() };
         };
-        let field =
-            |name| Some(&parts.chunks_exact(2).find(|pair| pair[0].text() == Some(name))?[1]);
+        let field = |name| {
+            Some(&parts.as_chunks::<2>().0.iter().find(|pair| pair[0].text() == Some(name))?[1])
+        };
         let text = |name| field(name)?.text();
         let protocol =
             if let Some(&Reply::Int(number)) = field("proto") { Some(number) } else { None };

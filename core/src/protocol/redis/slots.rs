@@ -82,7 +82,7 @@ fn host_of(server: &[Reply]) -> Option<&str> {
         return Some(host);
     }
     let Some(Reply::List(addresses)) = server.get(3) else { return Some("") };
-    let ip = addresses.chunks_exact(2).find(|pair| pair[0].text() == Some("ip"));
+    let ip = addresses.as_chunks::<2>().0.iter().find(|pair| pair[0].text() == Some("ip"));
     Some(ip.and_then(|pair| pair[1].text()).unwrap_or_default())
 }
 

@@ -115,7 +115,7 @@ impl<T> ConnectionState<T> {
         let request = |login| Writer::new().int(LOGIN).int(100).int(0).text("digest").text(login);
         Self {
             to_write: hello.bytes(password).flag(false).finish(),
-            login: login.map(|login| request(login).finish()).unwrap_or_default(),
+            login: login.map_or_default(|login| request(login).finish()),
             received: Vec::new(),
             has_handshake: false,
             last_number: 0,

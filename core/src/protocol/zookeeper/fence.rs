@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn an_offset_never_shrinks() {
-        let offset = |old, newest| offset(old, newest, Duration::from_secs(1_800_000_000));
+        let offset = |old, newest| offset(old, newest, Duration::from_hours(500_000));
         let now = offset(0, 0);
         assert_eq!(now, 1_800_000_001_000_000);
         assert_eq!(offset(now * 2, 0), now * 2, "a clock that was set back");

@@ -35,7 +35,7 @@ impl ReservedBytes {
 
     fn add(&self, bytes: usize) -> bool {
         let more = |taken| Some(taken + bytes).filter(|&sum| sum <= MAX_SESSION_BYTES);
-        self.0.fetch_update(Ordering::AcqRel, Ordering::Acquire, more).is_ok()
+        self.0.try_update(Ordering::AcqRel, Ordering::Acquire, more).is_ok()
     }
 }
 

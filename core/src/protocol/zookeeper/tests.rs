@@ -59,7 +59,7 @@ impl Simulation {
             panic!("not a URL of ZooKeeper")
         };
         let options = ClientOptions::new();
-        let ensemble = Ensemble::new(url, &options, || Duration::from_secs(1_800_000_000)).unwrap();
+        let ensemble = Ensemble::new(url, &options, || Duration::from_hours(500_000)).unwrap();
         Self {
             client: Tasks::new(EnsembleClient::new(Arc::new(ensemble), &options)),
             now,

@@ -171,7 +171,7 @@ fn a_job_is_remembered_for_the_clients_time_if_that_is_longer() {
         stage.session().run(&format!("{}; COMMIT", billing_sql(lease)));
         Ok(())
     };
-    let (client, day) = (stage.client(), Duration::from_secs(24 * 3600));
+    let (client, day) = (stage.client(), Duration::from_hours(24));
     client.once("billing", "monday").keep(40 * day).run(job).unwrap();
     let mark = client.inspect("billing@monday:done").unwrap().holder.unwrap();
     assert!(mark.remaining.unwrap() > 39 * day);

@@ -78,7 +78,7 @@ impl Network {
                 self.requests.fetch_add(text.matches(COUNTED).count(), SeqCst);
             }
             let loses =
-                || self.losses.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
+                || self.losses.try_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
             if answers && loses() || to.write_all(&bytes[..count]).is_err() {
                 break;
             }

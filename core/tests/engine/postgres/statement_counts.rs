@@ -108,7 +108,7 @@ fn a_listing_takes_the_letters_of_like_as_they_are() {
         let client = Client::connect_with(&url, options).unwrap();
         let leases = set(&client, &names.join(" ")).acquire().unwrap();
         for name in &names {
-            assert_eq!(listed(&client, name), [name.clone()]);
+            assert_eq!(listed(&client, name), [name.as_str()]);
         }
         assert_eq!(listed(&client, "a?b").len(), names.len());
         assert_eq!(listed(&client, "*").len(), names.len());

@@ -13,7 +13,7 @@ use super::HANG_LIMIT;
 
 pub(super) const DAY_US: i64 = 86_400_000_000;
 const TTL: Duration = Duration::from_secs(3600);
-const PERIOD: Duration = Duration::from_secs(7 * 24 * 3600);
+const PERIOD: Duration = Duration::from_hours(7 * 24);
 
 /// A store that a release saved, and what the release's client reported about it.
 #[derive(Default)]

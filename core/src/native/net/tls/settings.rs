@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::crypto::ring;
+use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, SupportedProtocolVersion};
@@ -52,7 +52,7 @@ impl Settings {
         options.check()?;
         let verifier = verifier(policy, name_check)?;
         let name = server_name(options.server_name.as_deref().unwrap_or(host))?;
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(crypto_provider());
         let config = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(versions(policy))
             .map_err(|error| unusable(&error))?
@@ -85,8 +85,17 @@ impl Settings {
     }
 }
 
+/// Returns the cryptography of all connections.
+#[expect(
+    deprecated,
+    reason = "ring lacks post-quantum algorithms, but is small and needs only a C compiler"
+)]
+pub(super) fn crypto_provider() -> CryptoProvider {
+    ring::default_provider()
+}
+
 fn verifier(policy: &TlsPolicy, name_check: NameCheck) -> Result<Arc<dyn ServerCertVerifier>> {
-    let algorithms = ring::default_provider().signature_verification_algorithms;
+    let algorithms = crypto_provider().signature_verification_algorithms;
     if policy.trust == Trust::Everybody {
         return Ok(Arc::new(Verifier(Unchecked, algorithms)));
     }
@@ -155,7 +164,7 @@ fn default_certificates() -> Result<Vec<CertificateDer<'static>>> {
     certificates.sort_unstable_by(|one, other| one[..].cmp(&other[..]));
     certificates.dedup();
     if certificates.is_empty() {
-        let why = system.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
+        let why = system.errors.first().map_or_default(|error| format!(" ({error})"));
         return Err(Error::invalid(
             format!("this system has no CA certificates{why}"),
             "install them (Debian: ca-certificates), or give the server's CA as tls_ca",

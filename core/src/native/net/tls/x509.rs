@@ -94,7 +94,7 @@ impl Certificate {
     }
 
     pub(super) fn alternative_names(&self) -> Result<Vec<GeneralName>, Error> {
-        Ok(self.extension::<SubjectAltName>()?.map(|names| names.0).unwrap_or_default())
+        Ok(self.extension::<SubjectAltName>()?.map_or_default(|names| names.0))
     }
 
     /// Whether this certificate's key has signed a revocation list, by one of the algorithms.
@@ -146,7 +146,8 @@ fn text_of(value: &Any) -> String {
     let bytes = value.value();
     match value.tag() {
         Tag::BmpString => {
-            let units = bytes.chunks_exact(2).map(|pair| u16::from_be_bytes([pair[0], pair[1]]));
+            let units =
+                bytes.as_chunks::<2>().0.iter().map(|pair| u16::from_be_bytes([pair[0], pair[1]]));
             String::from_utf16_lossy(&units.collect::<Vec<_>>())
         }
         Tag::Utf8String => String::from_utf8_lossy(bytes).into_owned(),

@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
 use super::{Given, ListFiles, NameCheck, Policy, Presented, Trusted};
+use crate::native::net::tls::settings::crypto_provider;
 
 /// What a client verifies a server against.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl Verification<'_> {
             intermediates,
             name: &ServerName::try_from(self.host)?,
             now: UnixTime::since_unix_epoch(self.now),
-            algorithms: ring::default_provider().signature_verification_algorithms.all,
+            algorithms: crypto_provider().signature_verification_algorithms.all,
         };
         let lists =
             ListFiles { file: self.revocation_file.map(Path::to_owned), ..ListFiles::default() };
