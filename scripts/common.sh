@@ -113,16 +113,16 @@ lock() {
     ! command -v flock >/dev/null || flock 9
 }
 
-# Prints the name of a Python 3.11 or later.
+# Prints the name of a Python 3.15 or later.
 find_python() {
     local candidate
-    for candidate in "${PYTHON:-python3}" python3.14 python3.13 python3.12 python3.11; do
-        if "$candidate" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then
+    for candidate in "${PYTHON:-python3}" python3.15; do
+        if "$candidate" -c 'import sys; sys.exit(sys.version_info < (3, 15))' 2>/dev/null; then
             echo "$candidate"
             return
         fi
     done
-    fail "no Python 3.11 or later found; install one, or name it: PYTHON=/path/to/python3 make …"
+    fail "no Python 3.15 or later found; install one, or name it: PYTHON=/path/to/python3 make …"
 }
 
 pip_install() { "$VENV/bin/python" -m pip --disable-pip-version-check --no-input install "$@"; }

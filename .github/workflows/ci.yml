@@ -16,8 +16,8 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
-      # scripts/setup installs packages of Debian 12, whose Python is 3.11. .ci/run pins Rust.
-      image: rust:1.95.0-bookworm
+      # scripts/setup installs packages of Debian 12. .ci/run pins Rust.
+      image: rust:1.100.1-bookworm
       # Tests wait until killed processes are gone, so something must reap orphans. Some make namespaces by `unshare`.
       options: --init --privileged
     steps:

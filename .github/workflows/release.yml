@@ -13,7 +13,7 @@ defaults:
     shell: bash
 env:
   # The packages are built by the compiler that .ci/run tests with.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
 
 jobs:
   ci:
@@ -26,9 +26,9 @@ jobs:
       # npm and Go accept only packages that name the repository from which they come.
       - run: scripts/release/repository.py --check "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
       - uses: actions/setup-node@v6
-        with: { node-version: 24 }
+        with: { node-version: 26 }
       - uses: actions/setup-go@v6
-        with: { go-version: "1.26", cache: false }
+        with: { go-version: "1.27", cache: false }
       - run: rustup toolchain install --profile minimal --no-self-update "$RUSTUP_TOOLCHAIN"
       - run: scripts/release/release.sh manifests ${TAG:+"$TAG"}
         env:
@@ -66,9 +66,9 @@ jobs:
       - run: git config --global core.symlinks true && git config --global core.autocrlf false
       - uses: actions/checkout@v7
       - uses: actions/setup-python@v6
-        with: { python-version: "${{ matrix.part == 'free-threaded' && '3.14t' || '3.11' }}" }
+        with: { python-version: "${{ matrix.part == 'free-threaded' && '3.15t' || '3.15' }}" }
       - uses: actions/setup-node@v6
-        with: { node-version: 24 }
+        with: { node-version: 26 }
       - if: matrix.part == 'gem'
         uses: ruby/setup-ruby@v1
         with: { ruby-version: "4.0" }
@@ -123,7 +123,7 @@ jobs:
       - uses: actions/download-artifact@v8
         with: { pattern: "gem-*", path: dist, merge-multiple: true }
       - uses: actions/setup-java@v5
-        with: { distribution: temurin, java-version: 17 }
+        with: { distribution: temurin, java-version: 25 }
       - run: rustup toolchain install --profile minimal --no-self-update "$RUSTUP_TOOLCHAIN"
       # Otherwise the other registries would get a release that Maven Central refuses.
       - if: github.event_name == 'push'
@@ -147,7 +147,7 @@ jobs:
       - uses: actions/download-artifact@v8
         with: { pattern: "!test-logs*", path: dist, merge-multiple: true }
       - uses: actions/setup-node@v6
-        with: { node-version: 24 }
+        with: { node-version: 26 }
       - run: scripts/release/release.sh dry-run --complete
 
   # Each registry has its own job, so that a failed one can be rerun alone. With `id-token`, the registry trusts this run's
@@ -185,7 +185,7 @@ jobs:
         with: { pattern: "{common,node-*,command-*}", path: dist, merge-multiple: true }
       # Node 24 comes with npm 11.5.1 or later, which trusted publishing needs.
       - uses: actions/setup-node@v6
-        with: { node-version: 24, registry-url: "https://registry.npmjs.org" }
+        with: { node-version: 26, registry-url: "https://registry.npmjs.org" }
       # The platforms' packages come first, as the others name them. `npm view` misses a version for its first minutes.
       - run: |
           shopt -s extglob

@@ -25,7 +25,7 @@ jobs:
     timeout-minutes: 360
     container:
       # As in ci.yml.
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --init --privileged
     env:
       CARGO_INCREMENTAL: 0

@@ -57,16 +57,16 @@ def machine(tmp_path: Path) -> Machine:
 
 @pytest.mark.parametrize("has_old_rust", [False, True])
 def test_rust_is_found_right_after_rustup(machine: Machine, has_old_rust: bool) -> None:
-    machine.add_rust(RUSTUP, "1.95.0")
+    machine.add_rust(RUSTUP, "1.100.1")
     if has_old_rust:
         machine.add_rust("bin", "1.75.0")
     for script in ("build/demo.sh", "build/all.sh", "setup/setup.sh"):
         machine.add_program(f"clone/scripts/{script}", "")
     machine.add_program("clone/.venv/bin/python", "cargo build")
     for target in ("check", "demo", "model", "sim", "bench"):
-        assert set(re.findall(r"cargo (\S+)", machine.run(f"make {target}"))) == {"1.95.0"}
+        assert set(re.findall(r"cargo (\S+)", machine.run(f"make {target}"))) == {"1.100.1"}
     backend = """cd scripts/release; $PYTHON -c 'import os, pip_backend; os.system("cargo")'"""
-    assert machine.run(backend) == "cargo 1.95.0\n"
+    assert machine.run(backend) == "cargo 1.100.1\n"
 
 
 def test_an_old_rust_is_refused_with_advice(machine: Machine) -> None:
@@ -80,7 +80,7 @@ def test_an_old_rust_is_refused_with_advice(machine: Machine) -> None:
 
 
 def test_make_test_runs_the_portable_part_on_macos(machine: Machine) -> None:
-    machine.add_rust("bin", "1.95.0")
+    machine.add_rust("bin", "1.100.1")
     machine.add_program("bin/uname", "echo Darwin")
     machine.add_program("bin/redis-server", "")
     machine.add_program("clone/scripts/test/run.sh", 'echo "$@"')
@@ -161,7 +161,7 @@ def test_npm_pack_ships_nothing_stale_also_with_an_old_rust(machine: Machine) ->
 
 
 def test_the_native_module_is_built_again_when_the_core_changes(machine: Machine) -> None:
-    machine.add_rust("bin", "1.95.0")
+    machine.add_rust("bin", "1.100.1")
     builder = 'import { writeStamp } from "./stamps.mjs"; const part = process.argv[2].slice(2);'
     files = {"scripts/build.mjs": f"{builder} writeStamp(part); console.log('built', part);"}
     files |= {"fencelock.linux-x64-gnu.node": "", "node_modules/typescript/package.json": ""}

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks for the system's tools that a command needs. It installs the missing ones if apt-get can, and
 # otherwise lists them all.
-#   require.sh NAME…    any of: linux rust cc python node redis clone conda
+#   require.sh NAME…    any of: linux rust cc python node java redis clone conda
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
@@ -31,19 +31,20 @@ check() {
         if python="$(find_python 2>/dev/null)"; then
             "$python" -c 'import ensurepip, venv' 2>/dev/null || lacks "the module venv of $python" python3-venv
         else
-            lacks "Python 3.11 or later; PYTHON=/path/to/python3 names one" "$(has python3 || echo python3 python3-venv)"
+            lacks "Python 3.15 or later; PYTHON=/path/to/python3 names one"
         fi
         ;;
     node)
-        is_at_least 20 v node --version || lacks "Node 20 or later, from https://nodejs.org" "$(debian_node)"
+        is_at_least 26 v node --version || lacks "Node 26 or later, from https://nodejs.org"
         has npm || lacks "npm, which comes with Node" npm
         ;;
-    *) fail "usage: require.sh NAME…; $1 is none of: linux rust cc python node redis clone conda" ;;
+    java)
+        is_at_least 25 'javac ' javac --version || lacks "a JDK 25 or later"
+        is_at_least 10 'Maven 3\.' mvn --version || lacks "Maven 3.10 or later"
+        ;;
+    *) fail "usage: require.sh NAME…; $1 is none of: linux rust cc python node java redis clone conda" ;;
     esac
 }
-
-# Prints Debian's package if it would help. Debian 12 and Ubuntu 24.04 have Node 18.
-debian_node() { has node || ! is_at_least 20 'Candidate: ' env LC_ALL=C apt-cache policy nodejs || echo nodejs; }
 
 check_all() {
     local name

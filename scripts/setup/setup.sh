@@ -52,25 +52,26 @@ set_up_node() (
 set_up_redis() { scripts/setup/require.sh redis; }
 set_up_postgres() { install postgresql pgbouncer; }
 set_up_zookeeper() { install default-jdk-headless zookeeper; }
-set_up_torture() { install default-jdk-headless maven zookeeper-3.9; }
+set_up_torture() { set_up_jvm && install zookeeper-3.9; }
 set_up_kubernetes() { install kubernetes; }
 set_up_core() { install nutcracker openssl procps redis-tools strace; }
 set_up_c() { install pkg-config libhiredis-dev libsqlite3-dev g++ clang cmake valgrind; }
 set_up_cli() { install prometheus prometheus-node-exporter; }
 set_up_runtimes() { scripts/setup/require.sh node && install runtimes; }
-set_up_jvm() { install default-jdk-headless maven; }
+set_up_jvm() { scripts/setup/require.sh java; }
 set_up_ruby() { install ruby ruby-ffi ruby-activesupport ruby-redis; }
 
 set_up_go() {
     install pkg-config curl
-    "$GO" version 2>/dev/null | grep -qE 'go1\.(2[4-9]|[3-9][0-9])' || install go
+    "$GO" version 2>/dev/null | grep -qE 'go1\.(2[7-9]|[3-9][0-9])' || install go
 }
 
 # The ORMs that the manual's examples run with. Django and SQLAlchemy are in .venv.
 set_up_orms() {
     set_up_venv
     scripts/setup/require.sh node
-    install ruby ruby-activerecord ruby-pg default-jdk-headless maven node-orms jvm-orms psycopg2
+    set_up_jvm
+    install ruby ruby-activerecord ruby-pg node-orms jvm-orms psycopg2
 }
 
 set_up_rails() {
@@ -86,7 +87,7 @@ set_up_format_c() { install clang-format; }
 set_up_format_python() { install_locked ruff ruff; }
 set_up_format_node() { set_up_node; }
 set_up_format_go() { set_up_go; }
-set_up_format_jvm() { install default-jdk-headless maven ktlint; }
+set_up_format_jvm() { set_up_jvm && install ktlint; }
 set_up_format_ruby() { install ruby rubocop; }
 set_up_format_generated() { set_up_rust; }
 set_up_lint_c() { scripts/setup/require.sh python; }
@@ -97,7 +98,7 @@ set_up_lint_workflows() { install actionlint shellcheck; }
 set_up_lint_python() { set_up_python; }
 set_up_lint_node() { set_up_node; }
 set_up_lint_go() { set_up_go; }
-set_up_lint_jvm() { install default-jdk-headless maven checkstyle; }
+set_up_lint_jvm() { set_up_jvm && install checkstyle; }
 
 # Ruby's signatures are checked while the gem runs.
 set_up_lint_ruby() {

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs a package's tests and some scenarios on one version of its language. versions.sh NAME: a tool such as python-3.14.
+# Runs a package's tests and some scenarios on one version of its language. versions.sh NAME: a tool such as python-3.15t.
 # shellcheck disable=SC2317 # The version's name chooses the function.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
@@ -8,7 +8,6 @@ unset FENCELOCK_URL
 export FENCELOCK_PROFILE="${FENCELOCK_PROFILE:-dev}"
 name="${1:?name a version; scripts/setup/tools/languages.sh has the names}"
 home="$(tool_folder "$name")"
-[[ "$name" != jdk-* ]] || home+=/lib/jvm
 work="$(mktemp -d)"
 trap 'rm -rf "$work"' EXIT
 status=0
@@ -19,15 +18,11 @@ run_scenarios() {
         scripts/test/rust.sh conformance/scenarios || status=1
 }
 
-# Installs the package for this Python. The module in .venv serves every Python that has a GIL.
+# Installs the package for free-threaded Python, which can't load the module in .venv.
 install_package() {
     local packages
     packages="$("$home/bin/python" -c 'import sysconfig; print(sysconfig.get_path("platlib"))')"
     rm -rf "${packages:?}"/*fencelock*
-    if [[ "$name" != *t ]]; then
-        cp -r "$VENV"/lib/python3*/site-packages/*fencelock* "$packages"
-        return
-    fi
     # Use a separate target folder, or the two Pythons would keep rebuilding PyO3 for each other.
     CARGO_TARGET_DIR="$CARGO_TARGET_DIR/versions/target" "$VENV/bin/maturin" build --quiet --locked --profile quick \
         --target "$(rustc --print host-tuple)" --manifest-path python/Cargo.toml --interpreter "$home/bin/python" \
@@ -38,8 +33,7 @@ install_package() {
 test_python() {
     install_package
     # gevent has no build for free-threaded Python, and Celery's test needs gevent too.
-    local chosen=
-    [[ "$name" != *t ]] || chosen='not gevent and not libuv and not test_host_celery'
+    local chosen='not gevent and not libuv and not test_host_celery'
     "$home/bin/python" -m pytest -q -n 4 -p no:cacheprovider -k "$chosen" python || status=1
     FENCELOCK_PYTHON="$home/bin/python" run_scenarios python-sync,python-aio
 }
@@ -55,47 +49,6 @@ test_ruby() {
     export MT_NO_PLUGINS=1
     GEM_PATH="$(ruby -e 'puts Gem.default_dir'):/usr/share/rubygems-integration/all" ruby -rlogger bindings/ruby/test/test_measurements.rb || status=1
     run_scenarios ruby
-}
-
-# Runs the documentation's example, which must print its line and no warning.
-starts_silently() {
-    local output
-    output="$(FENCELOCK_URL=memory: "$home/bin/java" "$@" 2>&1)" && [[ "$output" =~ ^writing\ with\ fencing\ token\ [0-9]+$ ]] && return
-    printf 'java %s:\n%s\n' "$*" "$output" >&2
-    status=1
-}
-
-# Permits native code in each way that docs/reference/runtimes.md names.
-check_native_access() {
-    local jars="$CARGO_TARGET_DIR/jvm/lib"
-    "$home/bin/javac" -d "$work/classes" -cp "$jars/*" bindings/jvm/examples/java/Invoice.java
-    starts_silently --enable-native-access=ALL-UNNAMED -cp "$jars/*:$work/classes" Invoice
-    starts_silently --enable-native-access=com.sun.jna --module-path "$jars" --add-modules ALL-MODULE-PATH -cp "$work/classes" Invoice
-    printf 'Main-Class: Invoice\nEnable-Native-Access: ALL-UNNAMED\nClass-Path:\x20\n' >"$work/manifest"
-    printf '  %s\n' "$jars"/*.jar >>"$work/manifest"
-    "$home/bin/jar" --create --file "$work/invoice.jar" --manifest "$work/manifest" -C "$work/classes" .
-    starts_silently -jar "$work/invoice.jar"
-}
-
-test_jdk() {
-    # Maven stays on the usual Java, as Kotlin's compiler does not know the newest.
-    FENCELOCK_JAVA="$home/bin/java" scripts/test/run.sh jvm jvm-shedlock || status=1
-    check_native_access
-    # Another Java's archive of classes would make the driver print a warning among its answers.
-    PATH="$home/bin:$PATH" JDK_JAVA_OPTIONS=-Xlog:disable run_scenarios jvm
-}
-
-test_go() {
-    GOTOOLCHAIN="$(head -1 "$home/VERSION")"
-    export GOTOOLCHAIN
-    scripts/test/run.sh test-go || status=1
-    # Rebuild the drivers with the default Go, for the other tests.
-    env -u GOTOOLCHAIN scripts/build/go.sh
-}
-
-test_rust() {
-    PATH="$home/bin:$PATH" CARGO_TARGET_DIR="$CARGO_TARGET_DIR/versions/target" \
-        cargo check --locked -p fencelock -p fencelock-cli -p fencelock-c -p fencelock-python -p fencelock-node -p fencelock-uniffi
 }
 
 "test_${name%%-*}"

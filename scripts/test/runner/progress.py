@@ -14,7 +14,7 @@ def tree_hash(root: Path, environment: Mapping[str, str]) -> str:
     command = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
     try:
         listed = subprocess.run(command, cwd=root, capture_output=True, check=True)
-    except (FileNotFoundError, subprocess.CalledProcessError):
+    except FileNotFoundError, subprocess.CalledProcessError:
         raise SystemExit("error: a run that can resume needs git, and a clone") from None
     settings = [item for item in environment.items() if item[0].startswith("FENCELOCK_")]
     digest = hashlib.sha256(repr(sorted(settings)).encode())

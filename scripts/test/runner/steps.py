@@ -125,5 +125,5 @@ class Process:
             print(f"waiting for {self.step.name} to finish", flush=True)
         try:
             self._child.wait(_INSTALL_LIMIT_S)
-        except (subprocess.TimeoutExpired, KeyboardInterrupt):
+        except subprocess.TimeoutExpired, KeyboardInterrupt:
             self._child.terminate()
