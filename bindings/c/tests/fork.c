@@ -4,6 +4,9 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+// A forked child lacks the parent's threads, so memory that only they refer to looks leaked.
+const char *__asan_default_options(void) { return "detect_leaks=0"; }
+
 static void ignore(void *, int32_t) {}
 
 static void in_child(fencelock_client *client, fencelock_lease *parents,
