@@ -7,7 +7,7 @@ import { type AddressInfo, createServer, connect as dial } from "node:net";
 import { test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 import { AcquireCancelledError, AcquireTimeoutError, DistributedLock, NotHeldError } from "fencelock";
-import { client, eventually, LONG_TTL, LONG_WAIT, memory, RENEWED_TTL, run, serve, server } from "./server.mjs";
+import { client, eventually, LONG_TTL, LONG_WAIT, memory, RENEWED_TTL, run, serve } from "./server.mjs";
 
 serve();
 
@@ -386,24 +386,4 @@ test("a lock for each order does not slow the process down", async (t) => {
     }
     assert.equal(new Set(mock.calls.map((call) => call.this)).size, 1);
     assert.equal(Math.max(...mock.calls.map(({ arguments: [steps] }) => steps.size)), 32);
-});
-
-test("with --no-async-context-frame, a socket's next event does not see the steps of its last one", async () => {
-    const program = `import { once } from "node:events";
-        import { createServer, connect as dial } from "node:net";
-        import { connect, DistributedLock } from "fencelock";
-        const lock = new DistributedLock("g", { client: await connect("memory:"), ttl: ${LONG_TTL} });
-        const service = createServer((socket) => {
-            socket.on("data", (method) => lock[method]().then(() => "ok", String).then((text) => socket.write(text)));
-        }).listen(0, "127.0.0.1");
-        await once(service, "listening");
-        const connections = [0, 1].map(() => dial(service.address().port, "127.0.0.1"));
-        for (const [index, which] of [0, 1, 1, 0, 0, 0, 1, 0].entries()) {
-            connections[which].write(index % 2 === 0 ? "acquire" : "release");
-            const [answer] = await once(connections[which], "data");
-            if (String(answer) !== "ok") throw new Error(answer);
-        }
-        process.exit();`;
-    const { code, errors } = await run(server.url, program, "--no-async-context-frame");
-    assert.equal(code, 0, errors);
 });

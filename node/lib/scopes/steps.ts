@@ -7,7 +7,7 @@
  * `isAfter` can still relate the two. That history is a tree, which is stored as branches of consecutive steps.
  */
 
-import { AsyncLocalStorage, executionAsyncResource } from "node:async_hooks";
+import { AsyncLocalStorage } from "node:async_hooks";
 import type { Lease } from "../api/lease.js";
 
 /** For how many locks a context keeps the last step. The limit bounds the memory of an endless loop that keeps using new locks. */
@@ -110,9 +110,6 @@ type HistoryByLock = ReadonlyMap<number, VisibleHistory>;
 
 const storage = new AsyncLocalStorage<HistoryByLock>();
 
-/** The key under which `node --no-async-context-frame` keeps the steps on promises, sockets and timers. Otherwise there is none. */
-const { kResourceStore: resourceKey } = storage as unknown as { kResourceStore?: symbol };
-
 /** The number of each lock that has taken a step. */
 const lockNumbers = new WeakMap<object, number>();
 let lastLockNumber = 0;
@@ -148,9 +145,6 @@ export function recordRelease(lock: object, own: Step): void {
     setLastStep(lock, new Step(nextPosition(own.position), "released"));
 }
 
-/** The async resource for which a restore of the earlier steps is already scheduled. */
-let restoreScheduledFor: object | undefined;
-
 /** Makes this the last step of the running function, and of the functions that it calls. */
 function setLastStep(lock: object, step: Step): Step {
     const number = lockNumbers.getOrInsertComputed(lock, () => ++lastLockNumber);
@@ -164,20 +158,5 @@ function setLastStep(lock: object, step: Step): Step {
         steps.delete(oldest as number);
     }
     storage.enterWith(steps);
-    if (resourceKey !== undefined) {
-        restoreAfterEvent(resourceKey, earlier);
-    }
     return step;
-}
-
-/** Takes the new steps off the running event's socket or timer, where its next event would find them. */
-function restoreAfterEvent(key: symbol, earlier: HistoryByLock | undefined): void {
-    const resource = executionAsyncResource() as Record<symbol, unknown>;
-    if (restoreScheduledFor !== resource) {
-        restoreScheduledFor = resource;
-        Promise.resolve().then(() => {
-            restoreScheduledFor = undefined;
-            resource[key] = earlier;
-        });
-    }
 }
