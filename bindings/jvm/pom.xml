@@ -34,13 +34,17 @@
 
   <properties>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-    <maven.compiler.release>17</maven.compiler.release>
-    <!-- The versions of Spring Boot 3. Code built with them runs on later versions, but not vice versa. -->
-    <kotlin.version>1.9.25</kotlin.version>
-    <coroutines.version>1.8.1</coroutines.version>
-    <kotlin.compiler.jvmTarget>17</kotlin.compiler.jvmTarget>
-    <integration.version>7.2.0</integration.version>
-    <junit.version>5.14.2</junit.version>
+    <maven.compiler.release>25</maven.compiler.release>
+    <!-- Spring Boot replaces Kotlin's libraries with its own versions, so the jars must run on those of Boot 3.5.
+         Code for Kotlin's API 2.2, the oldest in Kotlin 2.5, calls functions that those lack. So does code that is
+         built with coroutines 1.11. -->
+    <kotlin.version>2.4.21</kotlin.version>
+    <kotlin.compiler.apiVersion>2.1</kotlin.compiler.apiVersion>
+    <coroutines.version>1.10.2</coroutines.version>
+    <!-- The daemon would outlive the build. -->
+    <kotlin.compiler.daemon>false</kotlin.compiler.daemon>
+    <integration.version>7.2.1</integration.version>
+    <junit.version>6.1.3</junit.version>
     <!-- How cargo builds the native library: `release`, or `dev`, which is quicker to build. -->
     <native.profile>release</native.profile>
   </properties>
@@ -60,13 +64,36 @@
     <testSourceDirectory>src/test/java</testSourceDirectory>
     <plugins>
       <plugin>
+        <artifactId>maven-enforcer-plugin</artifactId>
+        <version>3.8.0</version>
+        <executions>
+          <execution>
+            <goals>
+              <goal>enforce</goal>
+            </goals>
+            <configuration>
+              <rules>
+                <requireJavaVersion>
+                  <version>${maven.compiler.release}</version>
+                </requireJavaVersion>
+                <requireMavenVersion>
+                  <version>3.10</version>
+                </requireMavenVersion>
+              </rules>
+            </configuration>
+          </execution>
+        </executions>
+      </plugin>
+      <plugin>
         <groupId>org.jetbrains.kotlin</groupId>
         <artifactId>kotlin-maven-plugin</artifactId>
         <version>${kotlin.version}</version>
         <configuration>
-          <jvmTarget>17</jvmTarget>
+          <jvmTarget>${maven.compiler.release}</jvmTarget>
           <args>
-            <arg>-Xjdk-release=17</arg>
+            <arg>-Xjdk-release=${maven.compiler.release}</arg>
+            <!-- The compiler calls an older API version deprecated. -->
+            <arg>-Xsuppress-version-warnings</arg>
             <arg>-Werror</arg>
           </args>
         </configuration>
@@ -116,15 +143,18 @@
       </plugin>
       <plugin>
         <artifactId>maven-surefire-plugin</artifactId>
-        <version>3.6.1</version>
+        <version>3.7.0</version>
+        <configuration>
+          <argLine>--enable-native-access=ALL-UNNAMED</argLine>
+        </configuration>
       </plugin>
       <plugin>
         <artifactId>maven-jar-plugin</artifactId>
-        <version>3.5.0</version>
+        <version>3.5.1</version>
       </plugin>
       <plugin>
         <artifactId>maven-install-plugin</artifactId>
-        <version>3.1.4</version>
+        <version>3.2.0</version>
       </plugin>
     </plugins>
   </build>
@@ -137,7 +167,7 @@
         <plugins>
           <plugin>
             <artifactId>maven-source-plugin</artifactId>
-            <version>3.4.0</version>
+            <version>3.5.0</version>
             <configuration>
               <excludeResources>true</excludeResources>
             </configuration>

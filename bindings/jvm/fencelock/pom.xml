@@ -11,9 +11,9 @@
   <description>Distributed locks on Redis, Valkey, PostgreSQL, ZooKeeper, Kubernetes or a file, with fencing tokens and renewal</description>
 
   <properties>
-    <micrometer.version>1.15.12</micrometer.version>
-    <tracing.version>1.5.12</tracing.version>
-    <otel.version>1.49.0</otel.version>
+    <micrometer.version>1.18.1</micrometer.version>
+    <tracing.version>1.8.1</tracing.version>
+    <otel.version>1.69.1</otel.version>
   </properties>
 
   <dependencies>
@@ -32,7 +32,7 @@
       <artifactId>kotlinx-coroutines-core-jvm</artifactId>
       <version>${coroutines.version}</version>
     </dependency>
-    <!-- Optional: a service supplies the ones that it uses. The versions are those of Spring Boot 3. -->
+    <!-- Optional: a service supplies the ones that it uses. The profile boot3 in ../libraries tests older versions. -->
     <dependency>
       <groupId>io.micrometer</groupId>
       <artifactId>micrometer-core</artifactId>
@@ -54,37 +54,37 @@
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-api</artifactId>
-      <version>2.0.18</version>
+      <version>2.0.20</version>
       <optional>true</optional>
     </dependency>
     <dependency>
       <groupId>redis.clients</groupId>
       <artifactId>jedis</artifactId>
-      <version>6.0.0</version>
+      <version>8.0.2</version>
       <optional>true</optional>
     </dependency>
     <dependency>
       <groupId>io.lettuce</groupId>
       <artifactId>lettuce-core</artifactId>
-      <version>6.6.0.RELEASE</version>
+      <version>7.9.0.RELEASE</version>
       <optional>true</optional>
     </dependency>
     <dependency>
       <groupId>org.springframework.data</groupId>
       <artifactId>spring-data-redis</artifactId>
-      <version>3.5.13</version>
+      <version>4.2.1</version>
       <optional>true</optional>
     </dependency>
     <dependency>
       <groupId>org.springframework</groupId>
       <artifactId>spring-tx</artifactId>
-      <version>6.2.19</version>
+      <version>7.1.1</version>
       <optional>true</optional>
     </dependency>
     <dependency>
       <groupId>org.redisson</groupId>
       <artifactId>redisson</artifactId>
-      <version>3.52.0</version>
+      <version>4.9.0</version>
       <optional>true</optional>
       <exclusions>
         <exclusion>
@@ -114,7 +114,7 @@
     <dependency>
       <groupId>ch.qos.logback</groupId>
       <artifactId>logback-classic</artifactId>
-      <version>1.5.34</version>
+      <version>1.6.10</version>
       <scope>test</scope>
     </dependency>
   </dependencies>
@@ -125,7 +125,7 @@
       <plugin>
         <groupId>org.codehaus.mojo</groupId>
         <artifactId>exec-maven-plugin</artifactId>
-        <version>3.6.4</version>
+        <version>3.8.1</version>
         <executions>
           <execution>
             <id>native-library</id>

@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!-- Tests of the installed packages with real clients, Spring and servers: scripts/test/run.sh jvm-spring.
-     Each profile has one generation of the libraries. Boot chooses the versions of Lettuce and Jedis. -->
+     Each profile has one generation of the libraries. Boot chooses the version of Jedis. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>io.github.fencelock</groupId>
@@ -9,7 +9,7 @@
 
   <properties>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-    <maven.compiler.release>17</maven.compiler.release>
+    <maven.compiler.release>25</maven.compiler.release>
   </properties>
 
   <profiles>
@@ -18,6 +18,7 @@
       <properties>
         <generation>boot3</generation>
         <boot.version>3.5.16</boot.version>
+        <lettuce.version>6.6.0.RELEASE</lettuce.version>
         <redisson.version>3.52.0</redisson.version>
         <redisson.spring>redisson-spring-data-35</redisson.spring>
         <shedlock.version>6.6.1</shedlock.version>
@@ -27,8 +28,9 @@
       <id>boot4</id>
       <properties>
         <generation>boot4</generation>
-        <boot.version>4.2.0</boot.version>
-        <redisson.version>4.8.0</redisson.version>
+        <boot.version>4.2.1</boot.version>
+        <lettuce.version>7.9.0.RELEASE</lettuce.version>
+        <redisson.version>4.9.0</redisson.version>
         <redisson.spring>redisson-spring-data-41</redisson.spring>
         <shedlock.version>7.10.1</shedlock.version>
       </properties>
@@ -103,6 +105,11 @@
       <artifactId>h2</artifactId>
     </dependency>
     <dependency>
+      <groupId>io.lettuce</groupId>
+      <artifactId>lettuce-core</artifactId>
+      <version>${lettuce.version}</version>
+    </dependency>
+    <dependency>
       <groupId>redis.clients</groupId>
       <artifactId>jedis</artifactId>
     </dependency>
@@ -170,9 +177,9 @@
       </plugin>
       <plugin>
         <artifactId>maven-surefire-plugin</artifactId>
-        <version>3.6.1</version>
+        <version>3.7.0</version>
         <configuration>
-          <argLine>-XX:TieredStopAtLevel=1 -XX:+UseSerialGC</argLine>
+          <argLine>--enable-native-access=ALL-UNNAMED -XX:TieredStopAtLevel=1 -XX:+UseSerialGC</argLine>
         </configuration>
       </plugin>
     </plugins>

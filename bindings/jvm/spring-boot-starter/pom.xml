@@ -12,7 +12,7 @@
 
   <properties>
     <boot3.version>3.5.16</boot3.version>
-    <boot4.version>4.2.0</boot4.version>
+    <boot4.version>4.2.1</boot4.version>
   </properties>
 
   <dependencies>
@@ -35,7 +35,7 @@
     <dependency>
       <groupId>org.springframework.boot</groupId>
       <artifactId>spring-boot-autoconfigure</artifactId>
-      <version>${boot3.version}</version>
+      <version>${boot4.version}</version>
       <scope>provided</scope>
     </dependency>
     <dependency>
@@ -59,26 +59,26 @@
     <dependency>
       <groupId>net.javacrumbs.shedlock</groupId>
       <artifactId>shedlock-core</artifactId>
-      <version>6.6.1</version>
+      <version>7.12.0</version>
       <scope>provided</scope>
     </dependency>
     <dependency>
       <groupId>io.micrometer</groupId>
       <artifactId>micrometer-core</artifactId>
-      <version>1.15.12</version>
+      <version>1.18.1</version>
       <scope>provided</scope>
     </dependency>
     <dependency>
       <groupId>io.micrometer</groupId>
       <artifactId>micrometer-tracing</artifactId>
-      <version>1.5.12</version>
+      <version>1.8.1</version>
       <scope>provided</scope>
     </dependency>
     <!-- Boot's Health class uses Jackson's annotations, and javac warns without them. -->
     <dependency>
       <groupId>com.fasterxml.jackson.core</groupId>
       <artifactId>jackson-annotations</artifactId>
-      <version>2.21</version>
+      <version>2.23</version>
       <scope>provided</scope>
     </dependency>
   </dependencies>
@@ -94,7 +94,7 @@
             <path>
               <groupId>org.springframework.boot</groupId>
               <artifactId>spring-boot-configuration-processor</artifactId>
-              <version>${boot3.version}</version>
+              <version>${boot4.version}</version>
             </path>
           </annotationProcessorPaths>
         </configuration>

@@ -21,6 +21,5 @@ copy_maven_dependencies() {
         org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies -DoutputDirectory=lib
 }
 
-# The last Checkstyle that runs on Java 17.
-tool checkstyle from_maven com.puppycrawl.tools checkstyle 12.3.1
+tool checkstyle from_maven com.puppycrawl.tools checkstyle 14.6.0
 tool ktlint from_maven com.pinterest.ktlint ktlint-cli 1.8.0

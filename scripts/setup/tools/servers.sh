@@ -18,7 +18,7 @@ tool valkey from_conda valkey-server=9.1.0
 
 # For torture: after a crash, the servers of Debian's ZooKeeper 3.8.0 can have different nodes.
 tool zookeeper-3.9 from_maven org.apache.zookeeper zookeeper 3.9.6 \
-    io.dropwizard.metrics metrics-core 4.1.12.1 org.xerial.snappy snappy-java 1.1.10.5
+    io.dropwizard.metrics metrics-core 4.2.40 org.xerial.snappy snappy-java 1.1.10.12
 
 # Tests that run as root start PostgreSQL as `nobody`, who may have no access to the checkout.
 if [[ "$(id -u)" == 0 ]] && command -v setpriv >/dev/null &&

@@ -5,16 +5,14 @@ import io.github.fencelock.Holder;
 import io.github.fencelock.LeaderWatch;
 import io.github.fencelock.Lease;
 
-public class Following {
-  public static void main(String[] arguments) throws InterruptedException {
-    try (Client client = Fencelock.connect()) {
-      Election election = client.election("router").label("10.0.0.7:8080").outlastOutage(true);
-      LeaderWatch watch = election.watch();
-      System.out.println(watch.next().map(Holder::getLabel).orElse("nobody") + " leads");
-      try (Lease lease = election.campaign()) {
-        System.out.println(watch.next().map(Holder::getLabel).orElse("nobody") + " leads");
-        System.out.println("writing with fencing token " + lease.getFence());
-      }
+void main() throws InterruptedException {
+  try (Client client = Fencelock.connect()) {
+    Election election = client.election("router").label("10.0.0.7:8080").outlastOutage(true);
+    LeaderWatch watch = election.watch();
+    IO.println(watch.next().map(Holder::getLabel).orElse("nobody") + " leads");
+    try (Lease lease = election.campaign()) {
+      IO.println(watch.next().map(Holder::getLabel).orElse("nobody") + " leads");
+      IO.println("writing with fencing token " + lease.getFence());
     }
   }
 }

@@ -8,9 +8,9 @@
   <version>1</version>
 
   <properties>
-    <!-- The oldest versions that docs/languages/java.md allows. `versions:update-properties` makes them the newest. -->
-    <boot.version>3.2.0</boot.version>
-    <otel.version>1.32.0</otel.version>
+    <!-- The oldest versions that the manual allows. `versions:update-properties` makes them the newest. -->
+    <boot.version>3.5.5</boot.version>
+    <otel.version>1.49.0</otel.version>
     <shedlock.version>5.0.0</shedlock.version>
   </properties>
 
@@ -71,7 +71,7 @@
       <plugin>
         <groupId>org.codehaus.mojo</groupId>
         <artifactId>versions-maven-plugin</artifactId>
-        <version>2.18.0</version>
+        <version>2.26.1</version>
         <configuration>
           <ruleSet>
             <ignoreVersions>

@@ -173,7 +173,7 @@ final class RedissonPeer implements Peer {
     connect(ttlMs);
     kept = new RLock[leases];
     Arrays.setAll(kept, i -> client.getLock(name + ":" + i));
-    long owner = Thread.currentThread().getId();
+    long owner = Thread.currentThread().threadId();
     inParts(kept, lock -> lock.lockAsync(owner));
   }
 
@@ -185,7 +185,7 @@ final class RedissonPeer implements Peer {
     Thread.sleep(ms);
     long wall = now() - start;
     busy = process.getProcessCpuTime() - busy;
-    long owner = Thread.currentThread().getId();
+    long owner = Thread.currentThread().threadId();
     return new long[] {wall, busy, inParts(kept, lock -> lock.unlockAsync(owner))};
   }
 

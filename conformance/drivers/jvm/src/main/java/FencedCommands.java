@@ -8,7 +8,9 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.stream.Collectors;
-import redis.clients.jedis.JedisPooled;
+import redis.clients.jedis.DefaultJedisClientConfig;
+import redis.clients.jedis.RedisClient;
+import redis.clients.jedis.util.JedisURIHelper;
 
 /** The operation `fenced`. It has a class of its own, so that only its scenarios load Jedis. */
 final class FencedCommands {
@@ -23,7 +25,10 @@ final class FencedCommands {
     List<?>[] commands = Arrays.stream(args.get("commands").split(";", -1))
         .map(command -> command.isEmpty() ? List.of() : List.of(command.split(",", -1)))
         .toArray(List<?>[]::new);
-    try (JedisPooled redis = new JedisPooled(URI.create(args.get("url")), TIMEOUT_MS)) {
+    URI url = URI.create(args.get("url"));
+    var config = DefaultJedisClientConfig.builder(url).timeoutMillis(TIMEOUT_MS).build();
+    var builder = RedisClient.builder().hostAndPort(JedisURIHelper.getHostAndPort(url)).clientConfig(config);
+    try (RedisClient redis = builder.build()) {
       Fenced data = set != null ? Fencelock.fenced(redis, set)
           : lease != null ? Fencelock.fenced(redis, lease)
           : Fencelock.fenced(redis, args.get("name"), Long.parseLong(args.get("fence")));

@@ -9,9 +9,6 @@ import kotlinx.coroutines.asCoroutineDispatcher
 import kotlinx.coroutines.future.future
 import java.io.File
 import java.io.IOException
-import java.lang.invoke.MethodHandle
-import java.lang.invoke.MethodHandles
-import java.lang.invoke.MethodType
 import java.util.concurrent.CompletableFuture
 import java.util.concurrent.CompletionException
 
@@ -260,19 +257,11 @@ internal fun takeBuffer(buffer: Long): ByteArray = try {
     Native.fencelock_buffer_free(buffer)
 }
 
-/** `Thread.isVirtual`, or null before Java 21. */
-private val isVirtual: MethodHandle? = try {
-    val type = MethodType.methodType(Boolean::class.javaPrimitiveType)
-    MethodHandles.publicLookup().findVirtual(Thread::class.java, "isVirtual", type)
-} catch (_: ReflectiveOperationException) {
-    null
-}
-
 /**
  * Whether this thread may wait for the server in a native function. A virtual thread would block its carrier there, and
  * all virtual threads of the program share a few carriers.
  */
-internal fun mayBlock(): Boolean = isVirtual == null || !(isVirtual.invoke(Thread.currentThread()) as Boolean)
+internal fun mayBlock(): Boolean = !Thread.currentThread().isVirtual
 
 /** Runs a native function that waits for the server. A virtual thread hands it to a platform thread. */
 internal fun <T> callBlocking(call: () -> T): T {

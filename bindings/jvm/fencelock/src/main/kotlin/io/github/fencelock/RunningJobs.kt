@@ -1,8 +1,5 @@
 package io.github.fencelock
 
-import java.util.concurrent.locks.ReentrantLock
-import kotlin.concurrent.withLock
-
 /**
  * Makes a graceful close of this client wait for a job whose lock has a fixed expiry, until the result is closed.
  *
@@ -18,19 +15,19 @@ public fun Client.registerJob(marker: () -> Lock): AutoCloseable = runningJobs.a
  * jobs have abandoned. So the close acquires one lease for all of them, and the last job releases it.
  */
 internal class RunningJobs {
-    /** Guards all fields. A monitor would pin a virtual thread during the requests. */
-    private val mutex = ReentrantLock()
+    /** Guards all fields. */
+    private val mutex = Any()
     private val jobs = HashSet<Job>()
     private var isClosing = false
     private var markerLease: Lease? = null
 
-    fun add(marker: () -> Lock): AutoCloseable = mutex.withLock {
+    fun add(marker: () -> Lock): AutoCloseable = synchronized(mutex) {
         if (isClosing) throw ClosedException("the client was closed; connect a new client")
         Job(marker).also(jobs::add)
     }
 
     /** Refuses further jobs, and acquires the lease that keeps the client open, if a job is running. */
-    fun delayClose(): Unit = mutex.withLock {
+    fun delayClose(): Unit = synchronized(mutex) {
         if (isClosing) return
         isClosing = true
         val marker = jobs.firstOrNull()?.marker?.invoke() ?: return
@@ -43,7 +40,7 @@ internal class RunningJobs {
     }
 
     private inner class Job(val marker: () -> Lock) : AutoCloseable {
-        override fun close(): Unit = mutex.withLock {
+        override fun close(): Unit = synchronized(mutex) {
             // The close itself waits for the response to this release.
             if (jobs.remove(this) && jobs.isEmpty()) markerLease?.releaseNoWait()
         }

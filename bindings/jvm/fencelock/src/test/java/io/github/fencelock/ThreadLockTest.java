@@ -275,10 +275,6 @@ class ThreadLockTest {
 
   @Test
   void threadsLoseNoUpdates() throws Exception {
-    // Virtual threads exist from Java 21 on.
-    ExecutorService threads = Runtime.version().feature() < 21
-        ? Executors.newCachedThreadPool()
-        : (ExecutorService) Executors.class.getMethod("newVirtualThreadPerTaskExecutor").invoke(null);
     int[] count = {0};
     Callable<Void> step = () -> {
       lock.lock(count[0] % 2, MINUTES);
@@ -290,10 +286,11 @@ class ThreadLockTest {
       lock.unlock();
       return null;
     };
-    for (Future<Void> done : threads.invokeAll(Collections.nCopies(40, step))) {
-      done.get();
+    try (ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
+      for (Future<Void> done : threads.invokeAll(Collections.nCopies(40, step))) {
+        done.get();
+      }
     }
-    threads.shutdown();
     assertEquals(40, count[0]);
   }
 

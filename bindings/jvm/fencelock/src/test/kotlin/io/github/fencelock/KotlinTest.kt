@@ -14,8 +14,6 @@ import org.junit.jupiter.api.Assertions.assertNull
 import org.junit.jupiter.api.Assertions.assertThrows
 import org.junit.jupiter.api.Assertions.assertTrue
 import org.junit.jupiter.api.Test
-import org.junit.jupiter.api.condition.EnabledForJreRange
-import org.junit.jupiter.api.condition.JRE
 import org.junit.jupiter.api.io.TempDir
 import java.lang.ref.WeakReference
 import java.net.InetAddress
@@ -184,19 +182,14 @@ class KotlinTest {
     }
 
     @Test
-    @EnabledForJreRange(min = JRE.JAVA_21, disabledReason = "make test-all runs this on Java 25")
     fun `a virtual thread runs blocking native calls on another thread`() {
         assertTrue(mayBlock())
-        val begin = Thread::class.java.getMethod("startVirtualThread", Runnable::class.java)
         val may = CompletableFuture<Boolean>()
         val where = CompletableFuture<String>()
-        begin.invoke(
-            null,
-            Runnable {
-                may.complete(mayBlock())
-                where.complete(callBlocking { Thread.currentThread().name })
-            },
-        )
+        Thread.startVirtualThread {
+            may.complete(mayBlock())
+            where.complete(callBlocking { Thread.currentThread().name })
+        }
         assertEquals(false, may.join())
         assertEquals("fencelock-callback", where.join())
     }

@@ -65,6 +65,7 @@ private fun withoutResending(executor: CommandExecutor): CommandExecutor = when 
 private class LostReply(val failure: JedisConnectionException) : RuntimeException(failure)
 
 /** Follows redirects and retries connecting as the client's own executor does, but repeats no command. */
+@Suppress("DEPRECATION") // Jedis 6 has no other constructor.
 private class SendOnceExecutor(own: ClusterCommandExecutor) :
     ClusterCommandExecutor(
         own.provider,

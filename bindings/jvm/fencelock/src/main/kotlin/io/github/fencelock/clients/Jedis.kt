@@ -69,7 +69,7 @@ private fun loginOf(config: Any): Login {
     val provider = (tokens ?: config.callIfPresent("getCredentialsProvider")) as Supplier<*>?
     // Jedis keeps a plain password in this class, too.
     val isStored = provider == null || provider.javaClass.name == "$JEDIS.DefaultRedisCredentialsProvider"
-    if (!isStored) return Login(null, null, provider?.let(::jedisCredentials))
+    if (!isStored) return Login(null, null, jedisCredentials(provider))
     val password = config.call("getPassword") as String?
     val following = provider?.takeIf { password != null }?.let(::jedisCredentials)
     return Login(config.call("getUser") as String?, password, following, isStored = true)

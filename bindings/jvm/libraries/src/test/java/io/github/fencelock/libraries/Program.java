@@ -90,7 +90,7 @@ final class Program {
   void run(List<Statement> statements, Client client) {
     for (Statement statement : statements) {
       try {
-        execute(statement.words.get(0), statement.words.subList(1, statement.words.size()), statement.body, client);
+        execute(statement.words.getFirst(), statement.words.subList(1, statement.words.size()), statement.body, client);
       } catch (RuntimeException failure) {
         throw failure;
       } catch (Exception failure) {
@@ -100,7 +100,7 @@ final class Program {
   }
 
   private void execute(String verb, List<String> words, List<Statement> body, Client client) throws Exception {
-    String name = words.isEmpty() ? null : nameOf(words.get(0));
+    String name = words.isEmpty() ? null : nameOf(words.getFirst());
     Job locked = lease -> {
       note(lease);
       run(body, client);
@@ -137,17 +137,17 @@ final class Program {
           run(body, own);
         }
       }
-      case "threads" -> runInThreads(Integer.parseInt(words.get(0)), body, client);
+      case "threads" -> runInThreads(Integer.parseInt(words.getFirst()), body, client);
       case "raise" -> throw new ArithmeticException("raised");
       case "force_release" -> stage.observer.forceRelease(name);
       case "await_free" -> await().atMost(Redis.HANG_LIMIT).until(() -> !isTaken(name));
       case "fails" -> {
-        var failure = assertThatThrownBy(() -> run(body, client)).isInstanceOf(ERRORS.get(words.get(0)));
+        var failure = assertThatThrownBy(() -> run(body, client)).isInstanceOf(ERRORS.get(words.getFirst()));
         words.stream().skip(1).map(word -> word.replace("@", nameOf(""))).forEach(failure::hasMessageContaining);
       }
       case "taken", "free" -> words.forEach(
           word -> assertThat(isTaken(nameOf(word)) ? "taken" : "free").as(word).isEqualTo(verb));
-      default -> assertThat(count(verb, name)).as(verb + words).hasToString(words.get(words.size() - 1));
+      default -> assertThat(count(verb, name)).as(verb + words).hasToString(words.getLast());
     }
   }
 

@@ -28,9 +28,9 @@ import org.springframework.util.ReflectionUtils;
 final class JoinedTransactions {
   /** The interceptor's protected method that chooses a manager. Without it, every method counts as joining. */
   private static final Optional<Method> DETERMINE_MANAGER =
-      findDetermineManager(TransactionAttribute.class, Class.class)
-          // Before Spring 6.2, the bean's class played no part.
-          .or(() -> findDetermineManager(TransactionAttribute.class));
+      Optional.ofNullable(ReflectionUtils.findMethod(
+              TransactionInterceptor.class, "determineTransactionManager", TransactionAttribute.class, Class.class))
+          .filter(Method::trySetAccessible);
 
   private JoinedTransactions() {}
 
@@ -118,15 +118,7 @@ final class JoinedTransactions {
 
   private static Optional<TransactionManager> managerOf(
       TransactionInterceptor interceptor, TransactionAttribute attribute, Class<?> type) {
-    return DETERMINE_MANAGER.map(method -> {
-      Object[] arguments = Arrays.copyOf(new Object[] {attribute, type}, method.getParameterCount());
-      return (TransactionManager)
-          TransactionWatcher.withoutProxy(ReflectionUtils.invokeMethod(method, interceptor, arguments));
-    });
-  }
-
-  private static Optional<Method> findDetermineManager(Class<?>... parameters) {
-    Method method = ReflectionUtils.findMethod(TransactionInterceptor.class, "determineTransactionManager", parameters);
-    return Optional.ofNullable(method).filter(Method::trySetAccessible);
+    return DETERMINE_MANAGER.map(method -> (TransactionManager)
+        TransactionWatcher.withoutProxy(ReflectionUtils.invokeMethod(method, interceptor, attribute, type)));
   }
 }

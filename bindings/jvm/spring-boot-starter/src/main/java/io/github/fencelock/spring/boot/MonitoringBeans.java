@@ -53,9 +53,8 @@ final class MonitoringBeans {
     @Bean
     @ConditionalOnMissingBean(name = INDICATOR)
     org.springframework.boot.actuate.health.HealthIndicator fencelockHealthIndicator(Client client) {
-      // The parameter of `Health.down(failure)` has another type in early versions of Boot 3.
       return () -> failureOf(client)
-          .map(failure -> org.springframework.boot.actuate.health.Health.down().withException(failure))
+          .map(org.springframework.boot.actuate.health.Health::down)
           .orElseGet(org.springframework.boot.actuate.health.Health::up)
           .build();
     }

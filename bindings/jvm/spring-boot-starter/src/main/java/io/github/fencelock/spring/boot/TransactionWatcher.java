@@ -75,8 +75,7 @@ final class TransactionWatcher implements BeanPostProcessor, PriorityOrdered {
           }
         }
       } else if (joined() != null) {
-        // Record the savepoint here, as Spring reports savepoints to synchronizations only since 6.2, and never those
-        // of an outer manager.
+        // Record the savepoint here, as Spring never reports those of an outer manager to synchronizations.
         joined().markSavepoint(status);
       }
     }
