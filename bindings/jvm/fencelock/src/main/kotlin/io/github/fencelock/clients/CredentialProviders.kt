@@ -2,7 +2,8 @@ package io.github.fencelock.clients
 
 import io.github.fencelock.Credentials
 import io.github.fencelock.CredentialsFunction
-import io.lettuce.core.RedisCredentialsProvider
+import io.lettuce.core.CredentialsProvider
+import io.lettuce.core.RedisCredentials
 import org.redisson.config.CredentialsResolver
 import org.springframework.data.redis.connection.RedisConfiguration
 import org.springframework.data.redis.connection.lettuce.RedisCredentialsProviderFactory
@@ -42,8 +43,15 @@ internal fun redissonCredentials(resolver: Any, host: String, port: Int, passwor
         Credentials(login.username, login.password ?: password.orEmpty())
     }
 
+/** Asks either kind of Lettuce's providers for its login. */
+@Suppress("DEPRECATION") // Before Lettuce 7.9, the deprecated kind is the only one.
+internal fun lettuceLogin(provider: Any): RedisCredentials? = when (provider) {
+    is io.lettuce.core.RedisCredentialsProvider -> provider.resolveCredentials().block()
+    else -> (provider as CredentialsProvider).resolveCredentialsAsync().toCompletableFuture().get()
+}
+
 private fun resolve(provider: Any): Credentials {
-    val login = (provider as RedisCredentialsProvider).resolveCredentials().block()
+    val login = lettuceLogin(provider)
     return credentialsOf(login?.username, login?.password)
 }
 

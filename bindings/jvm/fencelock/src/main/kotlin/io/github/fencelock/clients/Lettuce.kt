@@ -34,15 +34,16 @@ private fun serverOf(uris: List<Any>, clientOptions: Any?): RedisServer {
 }
 
 private fun loginOf(uri: Any): Login {
-    val provider = uri.call("getCredentialsProvider") ?: return Login(null, null)
+    // Since Lettuce 7.9, the second getter may return a new adapter each time, which would defeat `Fencelock.shared`.
+    val provider = uri.callIfPresent("getCredentialsProviderAsync") ?: uri.call("getCredentialsProvider")
+        ?: return Login(null, null)
     // Lettuce 7 keeps the password of a URI in a lambda of its own.
     val name = provider.javaClass.name
     if (name != "$LETTUCE.StaticCredentialsProvider" && !name.startsWith("$LETTUCE.RedisURI$")) {
         return Login(null, null, lettuceCredentials(provider))
     }
-    val credentials = provider.get<Any>("resolveCredentials").get<Any>("block")
-    val password = credentials.call("getPassword") as CharArray?
-    return Login(credentials.call("getUsername") as String?, password?.let(::String))
+    val login = lettuceLogin(provider)
+    return Login(login?.username, login?.password?.let(::String))
 }
 
 /** Rejects `ClientResources` with a custom resolver, which could map to other addresses. */
