@@ -8,8 +8,6 @@ Prints the prediction from bench/out/server_cost.json, the measurement and their
 bench/out/clients.md. Ten thousand clients need 20,000 descriptors (ulimit -n) and 3 GB of memory.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import resource

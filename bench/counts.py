@@ -7,8 +7,6 @@ own loop. Such a debug build takes several times the instructions of a release b
 together. A busy machine adds calls, as a caller reads a late response in a further call.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

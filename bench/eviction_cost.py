@@ -7,8 +7,6 @@ One thread acquires and releases a free lock, on each server in turn. The figure
 processor time for a pair in its fastest round.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

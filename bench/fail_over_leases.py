@@ -6,8 +6,6 @@ MS is `down-after-milliseconds` or `cluster-node-timeout`. For each TTL, ten cli
 and their renewals are spread evenly. A frozen primary closes no connection, like a vanished host.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -12,8 +12,6 @@ Each of the CALLERS prepares the feature's operation on locks whose names begin 
 run it together, at least once, and again until MS have passed. The reply has each run's ns.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import os

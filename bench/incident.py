@@ -11,8 +11,6 @@ Its adapters get the TTL in ms and the URL as arguments, and answer `hello` and 
     ends             replies with the end of each pair so far: a time, PENDING or FAILED
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

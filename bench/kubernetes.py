@@ -7,8 +7,6 @@ So that both sides pay for one interpreter, fencelock runs in Python. Build it f
 `FENCELOCK_PROFILE=release scripts/build/python.sh`.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import ssl

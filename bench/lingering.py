@@ -8,8 +8,6 @@ Each adapter reads commands. To `pairs COUNT` it replies with the median time. T
 UNTIL` it replies with the number of sections and the longest wait. Times are ns of CLOCK_MONOTONIC.
 """
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 import sys

@@ -8,8 +8,6 @@ Each name is locked once. The client stays open while the store is tidied: on a 
 that takes up to four minutes, and on ZooKeeper a minute for each 10,000 names.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

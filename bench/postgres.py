@@ -3,8 +3,6 @@
 It takes 5 minutes at most, and runs no cargo: see "On PostgreSQL" in bench/README.md.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import random
@@ -12,7 +10,6 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Sequence
 from statistics import median
-from typing import TypeVar
 
 from harness import pinned
 from harness.adapter_process import ContenderError
@@ -31,8 +28,6 @@ LEAST_ROUNDS = 3
 # Twenty processes of Java or of ActiveRecord take too long to start and to warm up.
 MULTI_PROCESS = (RUST, PYTHON, ADVISORY)
 LEASES = ((RUST, 10_000), (PYTHON, 10_000), (RUST, 100_000))
-
-Turn = TypeVar("Turn")
 
 
 class Run:
@@ -55,7 +50,7 @@ class Run:
         for name in list(names):
             self.participants.pop(name).shrink(0)
 
-    def attempt(self, name: str, turn: Callable[[Participant], Turn]) -> Turn | None:
+    def attempt[Turn](self, name: str, turn: Callable[[Participant], Turn]) -> Turn | None:
         """Runs one turn. A contender that fails leaves the run, and the others continue."""
         if name not in self.participants:
             return None
@@ -66,7 +61,7 @@ class Run:
             self.leave([name])
             return None
 
-    def run_rounds(
+    def run_rounds[Turn](
         self, names: Iterable[str], turn: Callable[[Participant], Turn], seconds: float
     ) -> dict[str, list[Turn]]:
         """Runs as many rounds as fit, each shuffled so that noise affects all alike."""

@@ -1,8 +1,6 @@
 #!/usr/bin/env python3
 """Benchmarks fencelock beside other locks and baselines in C. See bench/README.md."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

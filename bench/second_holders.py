@@ -14,8 +14,6 @@ as a trial has a server of its own. The adapters answer:
     granted         ok, then 1 for each client that has got it, else 0
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import shlex

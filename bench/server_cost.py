@@ -9,8 +9,6 @@ from which bench/clients.py makes its predictions.
 docs/stores/redis-operations.md says what follows from them.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

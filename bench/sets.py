@@ -12,8 +12,6 @@ Each client takes at least one set, and starts no other after UNTIL. The reply h
 each set: the call and the return of its acquire, and of its release.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import os

@@ -6,8 +6,6 @@
 The costs are those that bench/server_cost.py wrote.
 """
 
-from __future__ import annotations
-
 import argparse
 import math
 

@@ -5,8 +5,6 @@ bench/takeover.py [ROUNDS]. It uses three Sentinels, and then a cluster; both de
 has acquired a free lock.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import statistics

@@ -1,7 +1,5 @@
 """Tests of the harness, with a scripted adapter in place of a contender."""
 
-from __future__ import annotations
-
 import json
 import random
 import shutil

@@ -3,8 +3,6 @@
 The server is on one core, the clients on another. It writes to the disk as it does by default.
 """
 
-from __future__ import annotations
-
 import statistics
 import sys
 import time

@@ -4,8 +4,6 @@ The lock is in a file (the embedded store), or on the server at FENCELOCK_URL. E
 that a guarantee was violated.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

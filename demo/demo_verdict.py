@@ -1,7 +1,5 @@
 """The record of a run of `make demo`, and the checks of the lock's guarantees against it."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Iterator
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ Arguments: LOCK FILE ROUNDS [STALL]; the server is FENCELOCK_URL. demo_worker.rs
 output.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

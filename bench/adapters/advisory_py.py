@@ -1,7 +1,5 @@
 """PostgreSQL's session-level advisory lock through psycopg, with a connection for each waiter."""
 
-from __future__ import annotations
-
 import sys
 import zlib
 

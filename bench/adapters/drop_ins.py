@@ -4,8 +4,6 @@ Both sides run the same code, except for the lines that docs/migrate/python.md c
 are local, so that a process has only its own library's objects for the garbage collector to scan.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import importlib

@@ -1,7 +1,5 @@
 """The baseline on PostgreSQL, which is not a lock: each call sends an empty statement."""
 
-from __future__ import annotations
-
 import sys
 
 import psycopg

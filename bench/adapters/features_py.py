@@ -1,7 +1,5 @@
 """fencelock's blocking API for bench/features.py: `features_py.py FOLDER URL`."""
 
-from __future__ import annotations
-
 import sys
 import threading
 import time

@@ -1,7 +1,5 @@
 """fencelock's asyncio API, at its defaults (TTL 10 s, renewed)."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import sys

@@ -1,7 +1,5 @@
 """Many fencelock clients in one process, each with connections of its own (bench/clients.py)."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

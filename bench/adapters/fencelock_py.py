@@ -1,7 +1,5 @@
 """fencelock's synchronous Python API, at its defaults (TTL 10 s, renewed)."""
 
-from __future__ import annotations
-
 import functools
 import sys
 import time

@@ -3,8 +3,6 @@
 Its requirements can't be locked beside the other contenders', so it has an environment of its own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import sys

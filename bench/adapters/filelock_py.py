@@ -1,7 +1,5 @@
 """filelock's FileLock at its defaults: flock on a file, tried again while it is taken."""
 
-from __future__ import annotations
-
 import functools
 import sys
 from pathlib import Path

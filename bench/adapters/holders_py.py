@@ -1,7 +1,5 @@
 """fencelock and redis-py's Lock for bench/second_holders.py: `holders_py.py fencelock|redis-py`."""
 
-from __future__ import annotations
-
 import sys
 import threading
 import time

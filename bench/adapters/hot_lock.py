@@ -4,8 +4,6 @@ hot_lock.py fencelock|fencelock-with|threading|fencelock-aio|fencelock-aio-with|
 `-with` it calls acquire and release. The commands are in bench/lingering.py.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

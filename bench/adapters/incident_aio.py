@@ -1,7 +1,5 @@
 """fencelock's asyncio API in bench/incident.py, which describes the requests."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 

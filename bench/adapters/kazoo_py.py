@@ -1,7 +1,5 @@
 """kazoo's Lock, at its defaults (a session of 10 s)."""
 
-from __future__ import annotations
-
 import functools
 import sys
 import threading

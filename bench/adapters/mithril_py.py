@@ -3,8 +3,6 @@
 It wants an older redis-py than the other contenders, so it has an environment of its own.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 

@@ -1,8 +1,6 @@
 """portalocker's Lock at its defaults, but without a timeout. Each acquire opens the file, and polls
 with flock."""
 
-from __future__ import annotations
-
 import functools
 import sys
 from pathlib import Path

@@ -1,8 +1,6 @@
 """pottery's Redlock on one server, with redis-py's C parser (hiredis), at its defaults
 (TTL 10 s, never renewed)."""
 
-from __future__ import annotations
-
 import functools
 import sys
 import threading

@@ -1,21 +1,17 @@
 """The adapter's side of the line protocol (bench/README.md), for synchronous Python."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
-Held = TypeVar("Held")
 Section = tuple[int, int, int]
 """When acquire was called, when it returned, and when release was called."""
 
 
 @dataclass(frozen=True)
-class Keep(Generic[Held]):
+class Keep[Held]:
     """Functions that acquire a renewed lease with a TTL in s, and check that it is still held."""
 
     take: Callable[[str, float], Held]
@@ -58,7 +54,7 @@ def serve_fresh(name: str, fresh: Callable[[str], None]) -> None:
                 say("err not understood:", line.strip())
 
 
-def serve(
+def serve[Held](
     name: str,
     acquire: Callable[[str], Held],
     release: Callable[[Held], None],

@@ -1,24 +1,20 @@
 """The adapter's side of the line protocol (bench/README.md), for asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from py_serve import Section, now_ns, say, say_sections
 
-Held = TypeVar("Held")
 Fresh = Callable[[str], Awaitable[None]]
 """Makes a lock object for a name, and acquires and releases it by its usual scope."""
 AT_ONCE = 1000
 
 
 @dataclass(frozen=True)
-class Keep(Generic[Held]):
+class Keep[Held]:
     """Functions that acquire a renewed lease with a TTL in s, and check that it is still held."""
 
     take: Callable[[str, float], Awaitable[Held]]
@@ -47,7 +43,7 @@ async def serve_fresh(name: str, fresh: Fresh) -> None:
                 say("err not understood:", line.strip())
 
 
-async def serve(
+async def serve[Held](
     name: str,
     fresh: Fresh,
     acquire: Callable[[str], Awaitable[Held]],

@@ -4,8 +4,6 @@ Everything is at its defaults except the connection pool: the default one refuse
 command, and this one makes it wait.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import sys

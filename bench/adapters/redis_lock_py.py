@@ -3,8 +3,6 @@
 By default its locks never expire. Only `keep` renews them (``auto_renewal``, a thread per lock).
 """
 
-from __future__ import annotations
-
 import functools
 import sys
 import threading

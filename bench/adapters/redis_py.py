@@ -1,7 +1,5 @@
 """redis-py's own Lock, with its C parser (hiredis), everything else at its defaults."""
 
-from __future__ import annotations
-
 import functools
 import sys
 

@@ -1,7 +1,5 @@
 """fencelock's blocking `lock_all` for bench/sets.py: `sets_py.py CLIENTS URL`."""
 
-from __future__ import annotations
-
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -3,8 +3,6 @@
 writing_py.py none|statement|inline SYNCHRONOUS_COMMIT URL: the first says where `check` is called.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

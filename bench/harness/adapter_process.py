@@ -1,7 +1,5 @@
 """One adapter process, driven by the line protocol of bench/README.md."""
 
-from __future__ import annotations
-
 import os
 import selectors
 import subprocess

@@ -1,7 +1,5 @@
 """The speed aims and the drop-ins: ratios between the pairs of two contenders in M1."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from harness.contenders import CONTENDERS

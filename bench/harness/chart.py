@@ -1,7 +1,5 @@
 """Draws the published chart: fencelock beside a common Redis lock of each language."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from matplotlib.figure import Figure

@@ -1,7 +1,5 @@
 """A minimal Redis connection, which sends commands and parses replies."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterable, Sequence
 from typing import Any

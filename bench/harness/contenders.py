@@ -1,7 +1,5 @@
 """The list of contenders. To add one, write an adapter and add an entry to CONTENDERS."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess
@@ -52,7 +50,7 @@ class Contender:
     """The length of its warm-up. 0 if its language has no JIT compiler."""
 
 
-CC = shlex.split("cc -O2 -std=c11 -D_GNU_SOURCE -Wall -Wextra -Werror")
+CC = shlex.split("cc -O2 -std=c23 -D_GNU_SOURCE -Wall -Wextra -Werror")
 COMPILE_JAVA = ["mvn", "--quiet", "--batch-mode", "--file", str(BENCH / "adapters/java"), "compile"]
 
 

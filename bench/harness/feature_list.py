@@ -1,7 +1,5 @@
 """The rows of bench/features.py. Each adapter has an operation of the same name."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """Computes statistics from samples, and formats them as Markdown table cells."""
 
-from __future__ import annotations
-
 import math
 import statistics
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Measures the server's memory per lock, waiter and connection, and its CPU per connection."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable
 from dataclasses import dataclass

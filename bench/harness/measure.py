@@ -1,19 +1,16 @@
 """The base class of all measures, which runs rounds of short turns within a time budget."""
 
-from __future__ import annotations
-
 import random
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, ClassVar, Generic, NamedTuple, TypeVar
+from typing import Any, ClassVar, NamedTuple
 
 from harness.adapter_process import ContenderError
 from harness.participant import Participant
 from harness.warming import warm_up
 
-Turn = TypeVar("Turn")
 # Everything that a run found: the content of results.json.
 Results = dict[str, Any]
 # A single caller leaves the cores idle between its requests, so several contenders warm up at once.
@@ -26,7 +23,7 @@ class RoundLimits(NamedTuple):
     maximum: int
 
 
-class Measure(ABC, Generic[Turn]):
+class Measure[Turn](ABC):
     """One benchmark. It keeps each turn's result, so that ratios compare turns of one round."""
 
     key: ClassVar[str]

@@ -3,8 +3,6 @@
 Run as a program, it checks that the published overview matches the published results page.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Callable

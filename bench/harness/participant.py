@@ -1,7 +1,5 @@
 """A contender's running processes."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Starts processes that are pinned to one core and exit with the runner."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import signal

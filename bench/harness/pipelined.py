@@ -1,7 +1,5 @@
 """Measures the server's peak rate for fencelock's acquire script, with redis-benchmark."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

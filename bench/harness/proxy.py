@@ -1,7 +1,5 @@
 """A proxy that delays each byte between the clients and the server, like a network."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

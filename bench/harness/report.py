@@ -1,7 +1,5 @@
 """Saves a run's results, renders them as a page, and publishes them."""
 
-from __future__ import annotations
-
 import json
 import os
 import platform

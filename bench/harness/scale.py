@@ -1,7 +1,5 @@
 """The formulas for sizing a server, and the measured costs that they use."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from pathlib import Path

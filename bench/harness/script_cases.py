@@ -1,7 +1,5 @@
 """The cases in which each Lua script is timed: the calls that set one up, and the timed calls."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Measures the server's CPU time for each script."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Assembles the Lua scripts as the core does, with their shared parts inserted."""
 
-from __future__ import annotations
-
 from harness.contenders import ROOT
 
 LUA = ROOT / "core/src/protocol/redis/lua"

@@ -1,7 +1,5 @@
 """Parses the critical sections that adapters report, and checks them for overlap and fairness."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 

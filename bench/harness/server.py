@@ -1,7 +1,5 @@
 """A private redis-server on one core, without persistence, and access to its counters."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import subprocess

@@ -4,8 +4,6 @@ It is driven like an adapter. `hello` returns its port. `break RATE` closes all 
 limits the later ones to RATE commands a second, in total. `heal` ends the limit.
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 import threading

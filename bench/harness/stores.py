@@ -1,7 +1,5 @@
 """Starts a private store of each kind. All but Redis wait for the disk as they do by default."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import tempfile

@@ -1,7 +1,5 @@
 """Detects the toolchains that `make setup` does not install."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

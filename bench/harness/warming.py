@@ -3,8 +3,6 @@
 The warm-up consists of ordinary requests, so it is the same for every library of a language.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 

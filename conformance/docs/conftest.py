@@ -3,8 +3,6 @@
 The packages must be built (`make setup`). FENCELOCK_LONG=1 adds the tests that are marked `long`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """A private Prometheus and what it scrapes, on free ports of 127.0.0.1."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

@@ -6,8 +6,6 @@ An example is a fenced block that is not indented. A comment on the line before 
 `pages.py PAGE LANGUAGE` prints a page's first example in that language.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Starts examples and their servers, and waits for them. Needs only the standard library."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

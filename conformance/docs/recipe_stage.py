@@ -1,7 +1,5 @@
 """Runs the recipes of the manual in processes that a test leads from event to event."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -6,8 +6,6 @@ line of output is an event: a callback's name, "returned" or "raised", and its v
 recipe_worker.mjs does the same in Node. With `transaction`, each call is inside one of SQLAlchemy.
 """
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import inspect

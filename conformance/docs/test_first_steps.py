@@ -3,8 +3,6 @@
 Also adds the Go module to a project in the way that the page on installing shows.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Runs the examples in Go, Java and Ruby. Each is a file, which a page shows or links to."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 

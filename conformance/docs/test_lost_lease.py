@@ -3,8 +3,6 @@
 python/tests/test_docs_lost.py tests the same for the services in Python.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

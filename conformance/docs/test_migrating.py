@@ -11,8 +11,6 @@ Each script gets a private Redis (REDIS_URL, REDIS_PORT), the repository (ROOT),
 it keeps between runs (CACHE).
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -4,8 +4,6 @@ Redis, Prometheus, the node exporter and the OpenTelemetry Collector are the rea
 program is the instrumented service. scripts/test/monitoring.sh runs it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Each marked example has a test, and is the same as the file that the test runs."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """The job of docs/guides/passing.md in a real Celery worker, with retries, kills and delays."""
 
-from __future__ import annotations
-
 import signal
 import sys
 from pathlib import Path

@@ -6,8 +6,6 @@ For an example of `SERVICES`, that file serves requests, and each request warms 
 before the example runs. Tests that need the ORMs and drivers of `setup.sh orms` are long.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re
@@ -144,7 +142,7 @@ def prepare(name: str, folder: Path) -> Command:
         (modules / "fencelock").symlink_to(ROOT / "node")
         for package in ("pg", "@prisma"):
             (modules / package).symlink_to(installed / "node_modules" / package)
-        (folder / "generated").symlink_to(installed / "generated")
+        (folder / "schema.json").symlink_to(installed / "schema.json")
     elif suffix == ".rb":
         tool_folder("ruby-activerecord", "ruby-pg")
     return [*COMMANDS[suffix], name]

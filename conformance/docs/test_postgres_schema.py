@@ -3,8 +3,6 @@
 Rails and Flyway are long: Rails needs `setup.sh rails`, and Flyway is downloaded.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -3,8 +3,6 @@
 A block that starts with `# not run: REASON` is only compiled. pytest runs a block with tests.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import replace

@@ -3,8 +3,6 @@
 The test plays the part of each callback, such as the OAuth provider, and so orders all events.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import tempfile
@@ -36,7 +34,12 @@ def node_folder() -> Iterator[Path]:
     with tempfile.TemporaryDirectory(dir=ROOT / "node/build", prefix="recipes-") as folder:
         config = {
             "extends": "../../tsconfig.json",
-            "compilerOptions": {"rootDir": ".", "outDir": "."},
+            "compilerOptions": {
+                "rootDir": ".",
+                "outDir": ".",
+                "erasableSyntaxOnly": True,
+                "rewriteRelativeImportExtensions": True,
+            },
             "include": ["*.mts"],
             "exclude": [],
         }

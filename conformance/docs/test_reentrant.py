@@ -1,7 +1,5 @@
 """The manual's reentrant lock admits its own thread again, and nobody else."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

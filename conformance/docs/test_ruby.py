@@ -1,7 +1,5 @@
 """Runs the Ruby examples of fenced writes, credentials, adoption and leader watches."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Runs the examples of `every` under their real schedulers."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -4,8 +4,6 @@ A program is one marked example, or several whose names begin with one folder. T
 files in docs/examples.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

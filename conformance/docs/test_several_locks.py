@@ -3,8 +3,6 @@
 The examples in the other languages run with the rest of their language's.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

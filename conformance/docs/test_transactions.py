@@ -3,8 +3,6 @@
 # Django comes without types.
 # mypy: disable-error-code="import-untyped"
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import uuid

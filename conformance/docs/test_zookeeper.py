@@ -1,7 +1,5 @@
 """Checks what docs/stores/zookeeper.md says about kazoo, Curator, TTLs and permissions."""
 
-from __future__ import annotations
-
 import itertools
 import re
 import threading

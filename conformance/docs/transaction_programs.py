@@ -4,8 +4,6 @@ The interpreter is written as coroutines. With a synchronous framework they neve
 `finish` runs them without an event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import inspect
@@ -16,15 +14,13 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field, replace
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import fencelock
 import fencelock.aio
 import psycopg
 from pages import ROOT
 from programs import HANG_LIMIT
-
-T = TypeVar("T")
 
 TABLES = """
 CREATE TABLE IF NOT EXISTS entry (program text, id serial);
@@ -68,7 +64,7 @@ class RaisedError(Exception):
     kind = "raised"
 
 
-def finish(coroutine: Coroutine[Any, Any, T]) -> T:
+def finish[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine that never suspends."""
     try:
         coroutine.send(None)

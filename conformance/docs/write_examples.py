@@ -3,8 +3,6 @@
 Each page becomes a package, and each example keeps the line numbers that it has on its page.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Drives kazoo's own lock, a foreign client on the same nodes. See ../README.md."""
 
-from __future__ import annotations
-
 import time
 from urllib.parse import urlparse
 

@@ -1,7 +1,5 @@
 """Drives fencelock's asyncio API: a task for each request. See ../README.md."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import logging

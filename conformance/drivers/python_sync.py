@@ -1,7 +1,5 @@
 """Drives fencelock's synchronous Python API: a thread for each request. See ../README.md."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import logging

@@ -3,8 +3,6 @@
 It releases with DEL without checking the holder, and counts its fence with INCR.
 """
 
-from __future__ import annotations
-
 import time
 import uuid
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Drives redis-py's own lock, a foreign client on the same keys. See ../README.md."""
 
-from __future__ import annotations
-
 import sys
 import threading
 import time

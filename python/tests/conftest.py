@@ -1,7 +1,5 @@
 """Fixtures: private Redis servers, and subprocesses for tests that exit, fork or get signals."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os
@@ -106,8 +104,6 @@ NEED_OTHER_LIBRARIES = [
 """Files whose tests all get the mark `ci`. The quick tier does not even import them."""
 
 collect_ignore = [*NEED_OTHER_LIBRARIES] if TIER == "quick" else []
-if sys.version_info < (3, 14):
-    collect_ignore.append("test_python_314.py")
 
 
 def eventually(condition: Callable[[], object], what: str = "the condition") -> None:
@@ -344,7 +340,7 @@ logging.getLogger("fencelock").addHandler(logging.NullHandler())
 """
 
 
-# Python 3.12 and later warn of a fork in a process with threads, which these tests do on purpose.
+# Python warns of a fork in a process with threads, which these tests do on purpose.
 FORK_IS_MEANT = "ignore:This process:DeprecationWarning"
 
 

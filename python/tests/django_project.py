@@ -1,7 +1,5 @@
 """Django on two SQLite databases, and the work that tests of transactions do in them."""
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """`Lease.detach` and `Client.adopt`."""
 
-from __future__ import annotations
-
 import logging
 import threading
 from typing import Any

@@ -1,7 +1,5 @@
 """`fencelock.aio` in trio, and in anyio on both of its back ends."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import signal

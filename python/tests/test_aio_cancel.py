@@ -1,7 +1,5 @@
 """Cancelling a task at any moment leaves no waiter and no lock behind."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import random

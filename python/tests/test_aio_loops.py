@@ -1,7 +1,5 @@
 """Clients across event loops: concurrent, successive, closed during an operation, and forked."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import selectors

@@ -1,7 +1,5 @@
 """A lost lease cancels the body of its `async with`, in the manner of `asyncio.timeout`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc
@@ -277,15 +275,13 @@ def test_a_loss_cancels_a_task_group(run: Run, lock: LosableLock) -> None:
                     group.create_task(body(aio_lock))
             assert caught.group_contains(fencelock.LockLostError)
             assert ended == ["other"]
-            # A loss also cancels a group inside the block. In Python 3.11 and 3.12, the group above
-            # has left the task with one extra cancel request.
-            before = current_task().cancelling()
+            # A loss also cancels a group inside the block.
             with pytest.raises(fencelock.LockLostError):
                 async with aio_lock, asyncio.TaskGroup() as group:
                     lock.lose()
                     group.create_task(other(ended))
             assert ended == ["other", "other"]
-            assert current_task().cancelling() == before
+            assert current_task().cancelling() == 0
 
     run(main())
 

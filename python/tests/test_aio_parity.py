@@ -1,8 +1,7 @@
 """The synchronous and asynchronous APIs are the same, except for the differences listed here."""
 
-from __future__ import annotations
-
 import inspect
+from annotationlib import Format
 from types import FunctionType
 
 import pytest
@@ -88,7 +87,9 @@ FUNCTIONS = [
 
 @pytest.mark.parametrize(("sync", "aio"), FUNCTIONS, ids=[f.__qualname__ for f, _ in FUNCTIONS])
 def test_the_signatures_are_the_same(sync: FunctionType, aio: FunctionType) -> None:
-    ours, theirs = (dict(inspect.signature(f).parameters) for f in (sync, aio))
+    ours, theirs = (
+        dict(inspect.signature(f, annotation_format=Format.STRING).parameters) for f in (sync, aio)
+    )
     extra = ANOTHER_SIGNATURE.get(sync.__qualname__, set())
     for name in extra:
         assert theirs.pop(name).default is not inspect.Parameter.empty
@@ -97,8 +98,8 @@ def test_the_signatures_are_the_same(sync: FunctionType, aio: FunctionType) -> N
         assert parameter == theirs[name], name
     waits = sync.__name__ in BLOCKING_METHODS
     assert inspect.iscoroutinefunction(aio) == (waits and sync.__qualname__ not in RETURNS_ENTERING)
-    result = inspect.signature(aio).return_annotation
-    expected = inspect.signature(sync).return_annotation
+    result = inspect.signature(aio, annotation_format=Format.STRING).return_annotation
+    expected = inspect.signature(sync, annotation_format=Format.STRING).return_annotation
     if sync.__name__ == "connect":  # A lazy client is returned without `await`.
         assert result == f"Entering[{expected}] | {expected}"
         return

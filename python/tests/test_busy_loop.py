@@ -1,7 +1,5 @@
 """A waiter whose grant expires while its event loop is blocked queues again."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

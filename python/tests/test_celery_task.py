@@ -1,7 +1,5 @@
 """`LockedTask`. The example in docs/examples/migrating has a worker with several processes."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import inspect

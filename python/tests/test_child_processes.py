@@ -1,7 +1,5 @@
 """The program's functions can start and stop child processes, on whatever thread they run."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

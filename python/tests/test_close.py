@@ -1,7 +1,5 @@
 """`close(grace=...)`: running work finishes, and nothing new begins."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import Callable

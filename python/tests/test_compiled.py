@@ -1,7 +1,5 @@
 """Tasks release their own leases although their code has no frames, as after Cython."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine, Iterator
 from contextlib import closing

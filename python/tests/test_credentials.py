@@ -1,7 +1,5 @@
 """The option `credentials`, and the `credential_provider` of a Redis client."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

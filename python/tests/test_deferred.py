@@ -1,7 +1,5 @@
 """No decorator lets a function's body run after the release of its lock."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

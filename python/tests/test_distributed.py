@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import gc
 import logging
 import os
@@ -12,7 +10,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, nullcontext
 from contextvars import copy_context
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 import redis
@@ -21,12 +19,10 @@ import fencelock
 from conftest import HANG_LIMIT, SHORT_TTL, Program, Server, eventually, wait_for_renewal, waiters
 from fencelock import DistributedLock, _distributed
 
-T = TypeVar("T")
-
 pytestmark = pytest.mark.usefixtures("url")
 
 
-def in_thread(work: Callable[[], T]) -> T:
+def in_thread[T](work: Callable[[], T]) -> T:
     with ThreadPoolExecutor(1) as pool:
         return pool.submit(work).result(HANG_LIMIT)
 
@@ -346,7 +342,9 @@ def test_with_releases_in_whatever_thread_it_ends(name: str, raw: redis.Redis) -
     lock = DistributedLock(name)
     with ThreadPoolExecutor(1) as one, ThreadPoolExecutor(1) as other:
 
-        def in_request(thread: ThreadPoolExecutor, step: Callable[..., T], *args: Any) -> Future[T]:
+        def in_request[T](
+            thread: ThreadPoolExecutor, step: Callable[..., T], *args: Any
+        ) -> Future[T]:
             return thread.submit(copy_context().run, step, *args)
 
         first, second = dependency(lock), dependency(lock)
@@ -523,7 +521,7 @@ def test_thread_that_ends_without_release_frees_nothing(
 ) -> None:
     lock = DistributedLock(name, ttl=600)
     # Free-threaded Python catches warnings by context, and the thread's context has ended by then.
-    by_context = getattr(sys.flags, "context_aware_warnings", False)
+    by_context = sys.flags.context_aware_warnings
     with nullcontext() if by_context else pytest.warns(ResourceWarning, match=name):
         thread = threading.Thread(target=lock.acquire)
         thread.start()

@@ -1,7 +1,5 @@
 """`cache.lock` of django-redis, django-valkey and Django's own cache."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

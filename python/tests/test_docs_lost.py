@@ -1,7 +1,5 @@
 """The documentation's web services confirm a committed payment even if the lease is then lost."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """After the main thread ends, other threads keep their locks, and no deadlock blocks the exit."""
 
-from __future__ import annotations
-
 import signal
 import sys
 import time

@@ -1,7 +1,5 @@
 """The Python-specific behaviour of `every`."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """The interpreter's exit: nothing hangs, nothing aborts, what is held is given back."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The drop-ins in a project whose tests use fakeredis."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import sys

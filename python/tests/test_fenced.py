@@ -1,7 +1,5 @@
 """`fenced` with each client of redis-py and valkey-py."""
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import inspect
@@ -221,9 +219,7 @@ def test_a_cluster_client_follows_a_moved_slot(library: str, cluster: Server, na
 @pytest.mark.parametrize("library", ["redis.asyncio", "valkey.asyncio"])
 def test_a_cancelled_call_leaves_no_reply_behind(library: str, own_server: Server) -> None:
     async def main(admin: Any) -> None:
-        # With a timeout, the clients send by `asyncio.wait_for`. Before Python 3.12, that ignores a
-        # cancellation that arrives just as the write ends.
-        async with opened(library, own_server.port, socket_timeout=None) as (theirs, fenced):
+        async with opened(library, own_server.port, socket_timeout=HANG_LIMIT) as (theirs, fenced):
             data = fenced(theirs, name="a", fence=1, mark="mark")
             await data.run(("MSET", "first", 1, "second", 2))
             admin.client_pause(int(HANG_LIMIT * 1000), all=False)
@@ -320,8 +316,9 @@ def test_bad_arguments_say_what_to_write(
         for arguments, advice in itertools.chain(
             (({"client": theirs, "lease": lease}, advice) for theirs, advice in clients), others
         ):
+            given: dict[str, Any] = {"client": raw} | arguments
             with pytest.raises(fencelock.InvalidArgumentError, match=advice):
-                fencelock.fenced(**{"client": raw} | arguments)
+                fencelock.fenced(**given)
         with pytest.raises(fencelock.InvalidArgumentError, match=r"redis\.asyncio"):
             fencelock.aio.fenced(raw, lease)
         with pytest.raises(fencelock.InvalidArgumentError, match="the client itself"):

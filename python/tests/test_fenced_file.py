@@ -1,7 +1,5 @@
 """`FencedFile`, for threads, event loops and greenlets."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable
@@ -51,8 +49,9 @@ def test_bad_arguments_say_what_to_write(tmp_path: Path) -> None:
         ({"path": tmp_path / "missing" / "report", "fence": 1}, "folder that exists"),
     ]
     for arguments, advice in cases:
+        given: dict[str, Any] = {"path": path} | arguments
         with pytest.raises(fencelock.InvalidArgumentError, match=advice):
-            fencelock.FencedFile(**{"path": path} | arguments)
+            fencelock.FencedFile(**given)
     contents: list[Any] = [5, None, "\ud800"]
     for content in contents:
         with pytest.raises(fencelock.InvalidArgumentError, match="bytes"):

@@ -1,7 +1,5 @@
 """`fencelock.filelock` with the real filelock, whose own tests run in conformance/suites."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import gc

@@ -1,7 +1,5 @@
 """What a forked child may and may not do."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable
 

@@ -3,8 +3,6 @@
 Engine threads start and end meanwhile. No child may inherit a mutex that one of them had locked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Children and daemons for which Python's fork hooks never ran are still notified of losses."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """gevent and eventlet: a greenlet that waits lets the others run."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

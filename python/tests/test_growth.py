@@ -1,7 +1,5 @@
 """A call takes as many steps among many holders of its lock as among a few, and beside any set."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Callable, Iterator

@@ -1,7 +1,5 @@
 """Errors tell users of redis-py, and users who make a common mistake, what to write instead."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import subprocess
@@ -165,13 +163,6 @@ async def enter(manager: Any) -> None:
         pass
 
 
-def refused(hint: str) -> AbstractContextManager[object]:
-    """Expects the hint, or from Python 3.14 on the interpreter's own error for the wrong `with`."""
-    if sys.version_info >= (3, 14):
-        return pytest.raises(TypeError, match="context manager protocol")
-    return pytest.raises(AttributeError, match=hint)
-
-
 def test_the_wrong_kind_of_with_is_explained(
     client: fencelock.Client, run: Callable[[Any], None], url: str
 ) -> None:
@@ -179,7 +170,7 @@ def test_the_wrong_kind_of_with_is_explained(
         for blocking in (client, client.lock("a"), DistributedLock("a"), lease):
             not_for_loops: Any = blocking
             assert not isinstance(not_for_loops, AbstractAsyncContextManager)
-            with refused(r"fencelock\.aio"):
+            with pytest.raises(AttributeError, match=r"fencelock\.aio"):
                 run(enter(not_for_loops))
 
     async def main() -> None:
@@ -188,7 +179,7 @@ def test_the_wrong_kind_of_with_is_explained(
             for awaited in (connecting, own, own.lock("a"), lease):
                 not_for_threads: Any = awaited
                 assert not isinstance(not_for_threads, AbstractContextManager)
-                with refused("is for `async with`"), not_for_threads:
+                with pytest.raises(AttributeError, match="is for `async with`"), not_for_threads:
                     pass
 
     run(main())

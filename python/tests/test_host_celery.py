@@ -1,7 +1,5 @@
 """Celery's pool of greenlets: `celery worker -P gevent`."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

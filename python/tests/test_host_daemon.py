@@ -1,7 +1,5 @@
 """Programs that daemonize as Celery does: they fork twice, and close every descriptor."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

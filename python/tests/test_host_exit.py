@@ -1,7 +1,5 @@
 """The interpreter exits repeatedly and in every way, and never hangs or aborts."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

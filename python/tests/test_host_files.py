@@ -3,8 +3,6 @@
 Closing such a file drops all of the process's POSIX record locks on it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """gunicorn --preload: a client created and used in the master, and then in its forked workers."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """`multiprocessing` and process pools, with each way to start a process."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from multiprocessing import get_all_start_methods
 
@@ -13,7 +11,7 @@ WORKERS = """
 import concurrent.futures, multiprocessing, os, sys, threading, warnings
 import fencelock
 
-# Python 3.15 warns of its own `__mp_main__` when a worker formats a traceback.
+# Python warns of its own `__mp_main__` when a worker formats a traceback.
 warnings.filterwarnings("ignore", "Module globals is missing a __spec__.loader")
 name, method, path = sys.argv[1], {method!r}, __file__ + ".count"
 # A spawned worker creates its own client, and a forked worker inherits this one.

@@ -1,7 +1,5 @@
 """Processes that create the same store at the same moment."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

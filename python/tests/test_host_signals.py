@@ -1,7 +1,5 @@
 """Signal handlers that raise at any step of a `with`, as timeouts and Ctrl-C do."""
 
-from __future__ import annotations
-
 import signal
 import sys
 import threading

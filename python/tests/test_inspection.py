@@ -1,7 +1,5 @@
 """`Inspection`, as `Client.inspect` returns it and as a program's tests construct it."""
 
-from __future__ import annotations
-
 import dataclasses
 import pickle
 from typing import Any

@@ -1,7 +1,5 @@
 """In a subinterpreter, such as those of mod_wsgi, the import fails with advice."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """Signals while the main thread waits."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time
@@ -360,7 +358,6 @@ def test_signal_between_enter_and_its_block_leaves_no_lock(
 
 
 def test_only_a_with_statement_releases_by_its_exit(client: fencelock.Client, name: str) -> None:
-    """On Python 3.14, a statement that drops its `__exit__` without a call releases the lease."""
     lock = client.lock(name)
     with lock as lease:
         assert hasattr(lease, "__exit__")

@@ -1,7 +1,5 @@
 """Lazy clients, which can be created at import time without a server."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Callable

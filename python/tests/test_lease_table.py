@@ -1,7 +1,5 @@
 """The table of leases finds each held lease, and does not grow with the ended ones."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

@@ -1,7 +1,5 @@
 """The package loads in a packed program, and under a limit on the address space."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,11 +1,8 @@
 """`Client.locked`, whose lock is named by the arguments of each call."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools
-import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -192,17 +189,13 @@ def test_missing_parentheses_are_reported(client: fencelock.Client, url: str) ->
     def settle(number=0, *others):  # type: ignore[no-untyped-def]  # noqa: ANN001, ANN002, ANN202
         return number
 
-    def notify(callback: object) -> None: ...
-
     async def pay() -> str:
         return "paid"
 
     decorators: list[Any] = [client.locked, fencelock.aio.connect(url, lazy=True).locked]
     for locked in decorators:
-        # From Python 3.14 on, reading `-> None` would evaluate all annotations.
-        for function in (pay,) if sys.version_info >= (3, 14) else (notify, pay):
-            with pytest.raises(TypeError, match=advice):
-                locked(function)
+        with pytest.raises(TypeError, match=advice):
+            locked(pay)
         # This one could be a function that returns the name, so only its call shows the mistake.
         for args in ((), (17,), (print, 2)):
             with pytest.raises(TypeError, match=advice):

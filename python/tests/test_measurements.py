@@ -1,7 +1,5 @@
 """Measurements without a library: groups, waits, subscribers, forks, greenlets and the exit."""
 
-from __future__ import annotations
-
 import asyncio
 import pickle
 import queue

@@ -1,7 +1,5 @@
 """Equal arguments give one lock name in every process, or are refused."""
 
-from __future__ import annotations
-
 import datetime
 import enum
 import uuid

@@ -1,7 +1,5 @@
 """A caller that waits inside its own scope of a lock gets `WouldDeadlockError`; others wait."""
 
-from __future__ import annotations
-
 import asyncio
 import pickle
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Deadlock detection when threads and contexts are reused by successive tasks."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

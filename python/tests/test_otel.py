@@ -1,7 +1,5 @@
 """Metrics and spans, as OpenTelemetry's SDK receives them."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The plugin for pytest, as its entry point loads it into a user's project."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The Python-specific behaviour of `once`, `lock_all` and shared locks."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import AsyncIterator, Iterator
 from typing import Any

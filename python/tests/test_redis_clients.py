@@ -1,7 +1,5 @@
 """`connect` and `DistributedLock` with the clients of redis-py and valkey-py."""
 
-from __future__ import annotations
-
 import asyncio
 import pickle
 import ssl

@@ -4,8 +4,6 @@ Each side has a key of its own on one real Redis. The steps leave out only the d
 the docstring of `fencelock.redis.Lock` lists.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import inspect

@@ -1,7 +1,5 @@
 """`fencelock.redis.Lock` and its variants. redis-py's own tests run in conformance/suites."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import gc

@@ -1,7 +1,5 @@
 """A Redis client that has other keys than its settings say is refused."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import functools

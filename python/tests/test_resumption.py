@@ -1,7 +1,5 @@
 """An acquire never returns a lease that expired while its caller could not run."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

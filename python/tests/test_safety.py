@@ -1,7 +1,5 @@
 """The options for a server that can't keep a lock, and for the recovery pause."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from typing import Any

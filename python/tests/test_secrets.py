@@ -1,7 +1,5 @@
 """Passwords and owner tokens appear in no `repr`, error or log record."""
 
-from __future__ import annotations
-
 import logging
 import pickle
 import traceback

@@ -1,7 +1,5 @@
 """Several leases are checked, watched and released as one."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import queue

@@ -1,7 +1,5 @@
 """An ordinary mistake gets an error or a warning, and does not run work unlocked in silence."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import importlib

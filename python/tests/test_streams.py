@@ -1,7 +1,5 @@
 """The generator of a decorated function's streaming response runs under the function's lock."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator, Iterator

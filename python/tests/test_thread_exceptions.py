@@ -1,7 +1,5 @@
 """An exception that another thread sets, as Dramatiq's time limit does, ends a wait."""
 
-from __future__ import annotations
-
 import ctypes
 import threading
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Threads that run in parallel. Most of these races can only occur in free-threaded Python."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Callable
@@ -137,9 +135,8 @@ def test_callbacks_lack_the_context_of_the_first_caller(program: Callable[[str],
 def test_the_import_does_not_enable_the_gil() -> None:
     code = """
 import sys
-is_on = getattr(sys, "_is_gil_enabled", lambda: True)
-before = is_on()
+before = sys._is_gil_enabled()
 import fencelock, fencelock.aio
-assert is_on() == before
+assert sys._is_gil_enabled() == before
 """
     subprocess.run([sys.executable, "-W", "error", "-c", code], check=True)

@@ -1,7 +1,5 @@
 """`rediss://` and `redis+unix://` URLs, and the TLS options of `connect`."""
 
-from __future__ import annotations
-
 import ctypes
 import ssl
 from collections.abc import Iterator

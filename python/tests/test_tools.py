@@ -1,7 +1,5 @@
 """The usual tools of a user's tests: `unittest.mock` and pytest-cov."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

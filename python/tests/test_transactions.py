@@ -3,8 +3,6 @@
 conformance/transactions has the programs that all frameworks share.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars
@@ -203,7 +201,7 @@ def test_a_cancelled_call_stops_only_the_transaction_that_began_in_it(
             write(lambda: None)
 
     async def view() -> None:
-        # The thread keeps this context for later work, as in free-threaded Python 3.14.
+        # The thread keeps this context for later work, as in free-threaded Python.
         context = contextvars.copy_context()
         await asyncio.get_running_loop().run_in_executor(None, context.run, serve)
 
@@ -390,7 +388,7 @@ def test_a_rollback_to_a_raw_savepoint_drops_only_its_jobs(
     with transaction.atomic():
         if has_earlier_job:
             client.once("job", "before", pay)
-        sid = transaction.savepoint()
+        sid = transaction.savepoint_create()
         client.once("job", "inside", pay)
         transaction.savepoint_rollback(sid)
         client.once("job", "after", pay)

@@ -1,7 +1,5 @@
 """Type-checks a user's program, and compares the stubs with the extension."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`Election.watch` and `outlast_outage`."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Behaviour that is specific to Windows."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

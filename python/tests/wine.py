@@ -5,8 +5,6 @@ connection to that port. A Redis is killed when its connection ends, and this pr
 input does.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import select

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the published packages into dist/: dist.sh [PART…]. Without a part: python node command c common, and static on Linux.
 #   python, node, c   the wheel, the npm package with the native module, the archive of the C library
-#   free-threaded     the wheel for Python 3.14 without the GIL
+#   free-threaded     the wheel for Python 3.15 without the GIL
 #   command           the program `fencelock`, as a wheel and as an npm package
 #   static            the program for any Linux, linked statically with musl, in the archive that bindings/cli/Dockerfile reads
 #   gem               the gem, and in dist/native its library, of which scripts/release/jar.sh makes the jar
@@ -54,7 +54,7 @@ wheel() {
 }
 
 dist_python() { wheel fencelock-python python; }
-dist_free-threaded() { wheel fencelock-python python --interpreter python3.14t; }
+dist_free-threaded() { wheel fencelock-python python --interpreter python3.15t; }
 
 dist_node() {
     cargo build --quiet --locked --profile "$FENCELOCK_PROFILE" --target "$target" -p fencelock-node

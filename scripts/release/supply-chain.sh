@@ -12,7 +12,7 @@ failed=() unreached=()
 
 if [[ "${1:-}" == lock ]]; then
     for list in "${lists[@]}"; do
-        "$(tool_folder uv)/bin/uv" pip compile --quiet --universal --python-version 3.11 --generate-hashes \
+        "$(tool_folder uv)/bin/uv" pip compile --quiet --universal --python-version 3.15 --generate-hashes \
             --custom-compile-command "scripts/release/supply-chain.sh lock" \
             --output-file "$list.lock" "$list.txt" >/dev/null
     done

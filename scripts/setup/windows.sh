@@ -33,7 +33,7 @@ windows_rust_env() {
     PATH="$windows_rust/bin:$PATH" RUSTC="$windows_rust/bin/rustc" RUSTDOC="$windows_rust/bin/rustdoc" \
         CARGO_TARGET_DIR="$WINDOWS/build" CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_LINKER=cc \
         CARGO_TARGET_X86_64_PC_WINDOWS_GNU_LINKER=x86_64-w64-mingw32-gcc \
-        PYO3_CROSS_PYTHON_VERSION=3.11 LIBNODE_PATH="$WINDOWS/libnode" "$@"
+        PYO3_CROSS_PYTHON_VERSION=3.15 LIBNODE_PATH="$WINDOWS/libnode" "$@"
 }
 
 # conda-forge has no standard library for MinGW. It is built once from its source, and put where rustc looks for it.
@@ -119,7 +119,7 @@ windows_install_libnode() {
         x86_64-w64-mingw32-gcc -shared -x c -o "$WINDOWS/libnode/libnode.dll" - <<<'__declspec(dllexport) int nothing;'
 }
 
-windows_install_python() { conda_forge "$WINDOWS/python" --platform win-64 python=3.11; }
+windows_install_python() { conda_forge "$WINDOWS/python" --platform win-64 python=3.15; }
 windows_install_node() { conda_forge "$WINDOWS/node" --platform win-64 nodejs=20; }
 
 # Python and Node crash unless wine can make handles for their stdin and stdout, which it can for a pipe.

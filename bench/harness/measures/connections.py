@@ -1,7 +1,5 @@
 """M13: the connections that one client has open, with one caller and with many."""
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """M3: eight processes contend for one lock continuously, each holding it for 1 ms."""
 
-from __future__ import annotations
-
 import random
 import statistics
 import time

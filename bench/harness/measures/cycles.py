@@ -1,7 +1,5 @@
 """M7: memory and descriptors of one process after very many cycles of acquire and release."""
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Sequence

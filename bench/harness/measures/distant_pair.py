@@ -1,7 +1,5 @@
 """M12: the pair of M1, with a network's delay between the client and the server."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from contextlib import ExitStack

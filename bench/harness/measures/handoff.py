@@ -1,7 +1,5 @@
 """M2: two processes pass a lock back and forth, each waiting for the other's release."""
 
-from __future__ import annotations
-
 import math
 import random
 import time

@@ -1,7 +1,5 @@
 """M1: acquire and release, uncontended, by one process."""
 
-from __future__ import annotations
-
 import statistics
 from typing import Any, ClassVar
 

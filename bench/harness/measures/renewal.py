@@ -1,7 +1,5 @@
 """M6: one client renews many leases. Each load runs once, as a turn already averages over time."""
 
-from __future__ import annotations
-
 import math
 import random
 import sys

@@ -1,7 +1,5 @@
 """M10: a scope that does not wait for its release, uncontended, by one process."""
 
-from __future__ import annotations
-
 from harness.contenders import FLOOR
 from harness.measures.pair import TimedPairs, samples
 from harness.participant import Participant

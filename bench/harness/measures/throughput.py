@@ -1,7 +1,5 @@
 """M4: one process acquires and releases many different locks concurrently."""
 
-from __future__ import annotations
-
 import statistics
 from typing import Any
 

@@ -1,7 +1,5 @@
 """M5: many waiters in one process wait for a lock that another process releases."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass
 from typing import Any

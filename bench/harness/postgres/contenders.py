@@ -1,7 +1,5 @@
 """The contenders on PostgreSQL. fencelock's use cargo's latest build, and name its profile."""
 
-from __future__ import annotations
-
 import platform
 import shlex
 import shutil

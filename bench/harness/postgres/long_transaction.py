@@ -1,7 +1,5 @@
 """Measures each lock kind's server cost, before and while a long transaction keeps dead rows."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor

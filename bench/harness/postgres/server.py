@@ -1,7 +1,5 @@
 """A private PostgreSQL on one core."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

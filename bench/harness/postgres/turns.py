@@ -1,7 +1,5 @@
 """One turn of one contender in each measure on PostgreSQL. Times are in ns."""
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Sequence

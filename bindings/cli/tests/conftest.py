@@ -1,7 +1,5 @@
 """Each test gets its own `file:` store and working folder."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

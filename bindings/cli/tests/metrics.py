@@ -1,7 +1,5 @@
 """Parses Prometheus' text format, and checks it with promtool."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A minimal terminal emulator, for testing a full-screen program."""
 
-from __future__ import annotations
-
 import codecs
 import os
 import re

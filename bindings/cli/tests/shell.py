@@ -1,7 +1,5 @@
 """Helpers that the CLI's tests share."""
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

@@ -1,7 +1,5 @@
 """Private Redis servers on Unix sockets."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The CLI as a shell uses it, on a `file:` store and in a terminal."""
 
-from __future__ import annotations
-
 import os
 import random
 import signal

@@ -1,7 +1,5 @@
 """The command exits before another client can get its lock, whichever process fails."""
 
-from __future__ import annotations
-
 import os
 import resource
 import shutil

@@ -1,7 +1,5 @@
 """`fencelock run --every`, and what an operator sees of a periodic job."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import time

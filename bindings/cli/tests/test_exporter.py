@@ -1,7 +1,5 @@
 """`fencelock exporter`."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

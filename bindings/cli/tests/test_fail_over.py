@@ -1,7 +1,5 @@
 """`doctor` compares the TTL with the time that real Sentinels and a real cluster need."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

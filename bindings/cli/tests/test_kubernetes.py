@@ -1,7 +1,5 @@
 """The command on a real API server of Kubernetes."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Callable
 

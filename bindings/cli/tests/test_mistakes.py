@@ -1,7 +1,5 @@
 """Calls that would run a command without its lock, or show a password."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Callable
 from pathlib import Path

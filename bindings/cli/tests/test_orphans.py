@@ -1,7 +1,5 @@
 """`run` finds the command's orphans where it can't adopt them, as on macOS."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import signal

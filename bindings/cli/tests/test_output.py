@@ -1,7 +1,5 @@
 """The output of `ls`, `show` and `doctor`, for people and for scripts."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The command on a PostgreSQL: the schema, the variables of libpq, and what keeps locks taken."""
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """`fencelock run` while its Redis restarts."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

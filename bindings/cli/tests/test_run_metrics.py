@@ -1,7 +1,5 @@
 """`fencelock run --metrics`."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal

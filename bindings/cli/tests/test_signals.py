@@ -1,7 +1,5 @@
 """Signals, terminals and pipelines behave as they would without `fencelock run`."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

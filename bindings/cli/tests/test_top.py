@@ -1,7 +1,5 @@
 """`top` and `ls --watch`, in a terminal and on a real Redis."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

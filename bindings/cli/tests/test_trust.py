@@ -1,7 +1,5 @@
 """Warnings that a URL is less safe than it looks."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

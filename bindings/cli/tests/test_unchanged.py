@@ -1,7 +1,5 @@
 """Read-only commands leave every store unchanged."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """`doctor` fails for a setup in which two clients can hold one lock."""
 
-from __future__ import annotations
-
 import itertools
 import select
 import socket

@@ -1,7 +1,5 @@
 """`run` reaps its guard, as the init process of a container may not reap orphans."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Many tests are about filelock's other classes, or run in a subprocess. They woul
 fencelock, so only tests that make one of our locks are reported.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Generator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`DistributedLock`: a lock with the methods of `threading.Lock`."""
 
-from __future__ import annotations
-
 import os
 import sys
 import threading
@@ -521,7 +519,7 @@ class DistributedLock:
         )
 
     if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
-        __aenter__ = _hints.sync_only("DistributedLock", is_listed=True)
+        __aexit__ = _hints.sync_only("DistributedLock", is_listed=True)
 
         # `_hints.HintedMeta` is not used here, as a metaclass could conflict with a subclass's.
         def __getattr__(self, name: str) -> NoReturn:

@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import functools
-import inspect
-import sys
 from collections.abc import Callable, Coroutine
-from types import MethodType
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final
 
+from fencelock._api._base import LockBase
 from fencelock._arguments._deferred import refuse_class
 from fencelock._arguments._hints import as_decorator
 from fencelock._arguments._options import Duration, check_callback, to_seconds
 from fencelock._arguments._signatures import ShownSignature, read_signature
 from fencelock._arguments._templates import LockName, job_name_function
 from fencelock._transactions import _kept
-from fencelock.recipes import Job, LockT, run_job
+from fencelock.recipes import Job, run_job
 
 if TYPE_CHECKING:
     from fencelock.aio.lease import Lease as AsyncLease
@@ -23,12 +21,11 @@ if TYPE_CHECKING:
     from fencelock.lease import Lease
     from fencelock.lock import Lock
 
-CallT = TypeVar("CallT", bound=Callable[..., object])
 
-Decorator = Callable[[Callable[..., object]], Callable[..., bool]]
+type Decorator = Callable[[Callable[..., object]], Callable[..., bool]]
 """The decorator for a plain function, whose calls then return whether it ran."""
 
-AsyncDecorator = Callable[[Callable[..., object]], Callable[..., Coroutine[Any, Any, bool]]]
+type AsyncDecorator = Callable[[Callable[..., object]], Callable[..., Coroutine[Any, Any, bool]]]
 """The decorator for a coroutine function, whose calls then return whether it ran."""
 
 NO_JOB: Final[Any] = object()
@@ -41,7 +38,7 @@ _MISUSE: Final = (
 )
 
 
-def periodic_lock(lock: LockT, period: Duration) -> LockT:
+def periodic_lock[LockT: LockBase[Any]](lock: LockT, period: Duration) -> LockT:
     """Derives the lock of a periodic job from the lock with the job's name."""
     return lock._with_native(lock._native.every(to_seconds(period, "the period")))
 
@@ -59,7 +56,7 @@ def run_if_due(lock: Lock, job: Job) -> bool:
     return True
 
 
-class _DecoratedJob(Generic[LockT]):
+class _DecoratedJob[LockT: LockBase[Any]]:
     """Turns the arguments of a decorated function's call into a lock and a job.
 
     A parameter named `lease` gets the lease. It is hidden, as schedulers check a job's signature.
@@ -91,7 +88,7 @@ class _DecoratedJob(Generic[LockT]):
 
         return self._create(self._name_of(*args, **kwargs)), job
 
-    def wrap(self, call: CallT) -> CallT:
+    def wrap[CallT: Callable[..., object]](self, call: CallT) -> CallT:
         functools.update_wrapper(call, self._function)
         vars(call)["__signature__"] = self._shown
         return call
@@ -131,28 +128,3 @@ def async_decorator(
         return job.wrap(call)
 
     return as_decorator(decorate, _MISUSE)
-
-
-class _AsyncLookalike(functools.partial[Any]):
-    """Calls the method that an `async def` wraps. `inspect` sees the `async def` in a partial."""
-
-    def __call__(self, *args: object, **kwargs: object) -> object:
-        return inspect.unwrap(self.func)(*args, **kwargs)
-
-    def __get__(self, instance: object, owner: object = None) -> object:
-        return self if instance is None else MethodType(self, instance)
-
-
-def passes_as_async(method: CallT) -> CallT:
-    """Makes `inspect.iscoroutinefunction` true for a method that can also return a decorator.
-
-    Otherwise a scheduler that is given the method calls it in a thread, and never runs the job.
-    """
-    if sys.version_info >= (3, 12):
-        return inspect.markcoroutinefunction(method)
-
-    @functools.wraps(method)
-    async def as_async(*args: object, **kwargs: object) -> object:
-        return await cast("Any", method)(*args, **kwargs)
-
-    return cast("CallT", functools.update_wrapper(_AsyncLookalike(as_async), method))

@@ -1,7 +1,5 @@
 """Closes fencelock at the interpreter's exit, after all exit handlers of the program."""
 
-from __future__ import annotations
-
 import atexit
 import threading
 

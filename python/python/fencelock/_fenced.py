@@ -1,9 +1,7 @@
 """Commands that Redis runs only for a lock's holder, sent by the program's own Redis client."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import Any, ClassVar, TypeAlias
+from typing import Any, ClassVar
 
 from fencelock import _native
 from fencelock._api._base import LeaseBase
@@ -14,8 +12,8 @@ from fencelock._redis._sending import Sender
 from fencelock._secrets import hiding_passwords
 from fencelock.errors import BackendError, InvalidArgumentError
 
-Word: TypeAlias = str | bytes | bytearray | memoryview | int | float
-Command: TypeAlias = Sequence[Word]
+type Word = str | bytes | bytearray | memoryview | int | float
+type Command = Sequence[Word]
 """A tuple or a list of words, such as `("SET", "total", 5)`."""
 
 SHA1, SOURCE = _native.fenced_script()

@@ -1,9 +1,6 @@
 """A file that only the newest holder of a lock can replace."""
 
-from __future__ import annotations
-
 import os
-from typing import TypeAlias
 
 from fencelock import _native
 from fencelock._api._base import LeaseBase
@@ -12,8 +9,8 @@ from fencelock._fenced import check_lease
 from fencelock._process import _greenlets
 from fencelock.errors import InvalidArgumentError
 
-FilePath: TypeAlias = str | bytes | os.PathLike[str] | os.PathLike[bytes]
-Content: TypeAlias = bytes | bytearray | memoryview | str
+type FilePath = str | bytes | os.PathLike[str] | os.PathLike[bytes]
+type Content = bytes | bytearray | memoryview | str
 
 
 def open_arguments(

@@ -6,7 +6,7 @@ import functools
 import inspect
 from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from fencelock._api._streams import hold_for_response
 from fencelock._arguments._deferred import refuse_class, refuse_deferred_work
@@ -22,9 +22,6 @@ if TYPE_CHECKING:
     from fencelock.aio.lock import Lock as AsyncLock
     from fencelock.lock import Lock
 
-P = ParamSpec("P")
-R = TypeVar("R")
-DecoratorT = TypeVar("DecoratorT", bound=Callable[..., object])
 
 _MISUSE = (
     "client.locked(name) is a decorator, and has taken no lock; write it with @ above a function. "
@@ -54,7 +51,7 @@ def current_async_lease() -> AsyncLease:
     return _innermost(_async_lease, "fencelock.current_lease() in a plain function")
 
 
-def _innermost(variable: ContextVar[R], other_call: str) -> R:
+def _innermost[R](variable: ContextVar[R], other_call: str) -> R:
     try:
         return variable.get()
     except LookupError:
@@ -71,18 +68,16 @@ def _missing_parentheses_error(name: object) -> TypeError:
     )
 
 
-def _check_parentheses(name: LockName, decorate: DecoratorT) -> DecoratorT:
+def _check_parentheses[DecoratorT: Callable[..., object]](
+    name: LockName, decorate: DecoratorT
+) -> DecoratorT:
     """Reports `@client.locked` without parentheses, which passes the decorated function as `name`.
 
     If that could be a function that returns a name, only the first call shows the mistake.
     """
     if not callable(name):
         return decorate
-    returns = ""
-    # A function with `__annotate__` would evaluate its annotations when they are read.
-    if getattr(name, "__annotate__", None) is None:
-        returns = getattr(name, "__annotations__", {}).get("return", "")
-    if deferred_kind(name) is not None or returns is None or returns == "None":
+    if deferred_kind(name) is not None:
         raise _missing_parentheses_error(name)
 
     def checked(*args: object, **kwargs: object) -> object:
@@ -94,7 +89,7 @@ def _check_parentheses(name: LockName, decorate: DecoratorT) -> DecoratorT:
     return cast("DecoratorT", checked)
 
 
-def locked(
+def locked[**P, R](
     create: Callable[[str], Lock],
     name: LockName,
     timeout: Duration | None,
@@ -133,7 +128,7 @@ def locked(
     return as_decorator(_check_parentheses(name, decorate), _MISUSE)
 
 
-def locked_async(
+def locked_async[**P, R](
     create: Callable[[str], AsyncLock],
     name: LockName,
     timeout: Duration | None,

@@ -1,14 +1,10 @@
 """Hides the password of a connection string that a program has given as a name or an option."""
 
-from __future__ import annotations
-
 import functools
 import logging
 import re
 from collections.abc import Callable
-from typing import Final, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 # A name such as `user:ann@example.com` has no password, so a login needs a scheme's slashes.
 _PASSWORD: Final = re.compile(
@@ -34,12 +30,12 @@ def hide_passwords(text: str) -> str:
     return _PASSWORD.sub(_hide, text)
 
 
-def hiding_passwords(show: Callable[[T], str]) -> Callable[[T], str]:
+def hiding_passwords[T](show: Callable[[T], str]) -> Callable[[T], str]:
     """Decorates a `__repr__` that shows a name or an option."""
     return functools.wraps(show)(lambda value: hide_passwords(show(value)))
 
 
-def hiding_in_repr(kind: type[T]) -> type[T]:
+def hiding_in_repr[T](kind: type[T]) -> type[T]:
     """Like `hiding_passwords`, for the generated `__repr__` of a dataclass."""
     kind.__repr__ = hiding_passwords(kind.__repr__)  # type: ignore[method-assign]
     return kind

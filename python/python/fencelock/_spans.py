@@ -4,11 +4,9 @@ Every acquire passes through one of four methods. They are wrapped only while tr
 other programs pay nothing.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeAlias
+from typing import Any
 
 from opentelemetry.trace import Span, SpanKind, StatusCode, Tracer
 
@@ -17,8 +15,8 @@ from fencelock._api._base import LeaseBase, LockBase
 from fencelock.errors import AcquireCancelledError, AcquireTimeoutError, FencelockError
 from fencelock.lock import Lock
 
-Take: TypeAlias = Callable[..., LeaseBase | None]
-AsyncTake: TypeAlias = Callable[..., Awaitable[LeaseBase | None]]
+type Take = Callable[..., LeaseBase | None]
+type AsyncTake = Callable[..., Awaitable[LeaseBase | None]]
 
 _originals: dict[tuple[type, str], object] = {}
 

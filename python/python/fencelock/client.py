@@ -1,7 +1,5 @@
 """The synchronous `Client`, and `connect`, which creates it."""
 
-from __future__ import annotations
-
 import builtins
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -30,7 +28,7 @@ from fencelock._every import NO_JOB, Decorator, decorator, periodic_lock, run_if
 from fencelock._inspection import Holder as Holder
 from fencelock._inspection import Inspection as Inspection
 from fencelock._inspection import to_inspection
-from fencelock._locked import P, R, locked
+from fencelock._locked import locked
 from fencelock._process import _greenlets
 from fencelock._process._clients import live_clients
 from fencelock._process._credentials import CredentialsFunction
@@ -270,7 +268,7 @@ class Client(ClientBase):
         lock._initialize(self, name, options, on_lost)
         return lock
 
-    def locked(
+    def locked[**P, R](
         self,
         name: LockName,
         *,
@@ -658,7 +656,7 @@ class Client(ClientBase):
             _close(self, limit)
 
     if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
-        __aenter__ = _hints.sync_only("fencelock.Client")
+        __aexit__ = _hints.sync_only("fencelock.Client")
 
     def __enter__(self) -> Client:
         """Returns the client itself."""

@@ -4,8 +4,6 @@ Every exception is a `FencelockError`, and says what happened, to which lock, an
 are also a built-in exception, such as `TimeoutError`.
 """
 
-from __future__ import annotations
-
 import enum
 from functools import cached_property
 from typing import Any, ClassVar

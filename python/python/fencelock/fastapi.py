@@ -77,8 +77,7 @@ def locked(
         raise InvalidArgumentError("a loss can't cancel a handler; leave on_loss out")
     # Validate the options now, so that only the name can be invalid during a request.
     (client or _shared_client("memory:")).lock("name", **options)
-    # Build this here, so that a bad name fails now. Python 3.14 evaluates the annotation below
-    # lazily.
+    # Build this here, so that a bad name fails now. The annotation below is evaluated lazily.
     get_name = name if callable(name) else _name_dependency(name)
 
     async def hold(

@@ -1,7 +1,5 @@
 """The synchronous `Lease`."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from types import TracebackType
@@ -158,7 +156,7 @@ class Lease(LeaseBase):
         self._native.watch(callback_id)
 
     if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
-        __aenter__ = _hints.sync_only("fencelock.Lease")
+        __aexit__ = _hints.sync_only("fencelock.Lease")
 
     @_native.Entering
     def __enter__(self) -> Lease:

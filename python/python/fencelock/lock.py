@@ -1,12 +1,10 @@
 """The synchronous `Lock`."""
 
-from __future__ import annotations
-
 import functools
 import sys
 from collections.abc import Callable
 from types import TracebackType
-from typing import TYPE_CHECKING, Never, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Never
 
 from fencelock import _native, _slow_path
 from fencelock._api import _streams
@@ -26,9 +24,6 @@ from fencelock._scopes._tracking import (
 )
 from fencelock.errors import LockLostError
 from fencelock.lease import Lease, exit_scope
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 
 class Lock(LockBase[Lease]):
@@ -174,7 +169,7 @@ class Lock(LockBase[Lease]):
         return lease
 
     if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
-        __aenter__ = _hints.sync_only("fencelock.Lock")
+        __aexit__ = _hints.sync_only("fencelock.Lock")
 
     def __enter__(self) -> Lease:
         """Acquires the lock, and waits as `acquire()` without a timeout does.
@@ -220,7 +215,7 @@ class Lock(LockBase[Lease]):
         # `_native.Leaving` needs the entry to find the lease.
         self._entries.remove(entry)
 
-    def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
+    def __call__[**P, R](self, function: Callable[P, R]) -> Callable[P, R]:
         """Decorates a function: each call holds the lock, as in a `with`.
 
         Prefer `Client.locked`, which also takes a timeout, and fills the name from the arguments.
@@ -247,7 +242,7 @@ class Lock(LockBase[Lease]):
         return locked
 
 
-def _reject_async_or_generator(function: Callable[P, R]) -> None:
+def _reject_async_or_generator[**P, R](function: Callable[P, R]) -> None:
     """Raises `TypeError` unless calling `function` runs its body to the end."""
     kind = deferred_kind(function)
     if kind is not None:

@@ -14,15 +14,13 @@
 Nothing is measured without a subscriber. `fencelock.otel` is the subscriber for OpenTelemetry.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from types import MappingProxyType
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from fencelock import _native
 from fencelock._arguments._options import check_callback
@@ -67,7 +65,7 @@ class Series:
     values: tuple[float, ...]
 
 
-Listener: TypeAlias = Callable[[Sequence[Series]], object]
+type Listener = Callable[[Sequence[Series]], object]
 """A function that receives the series of each collection. The sequence may be empty."""
 
 INSTRUMENTS: Final[Mapping[str, Instrument]] = MappingProxyType(

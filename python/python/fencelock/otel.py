@@ -7,8 +7,6 @@
 `opentelemetry-instrument` calls `instrument` by itself.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Sequence
 from typing import Any, Final

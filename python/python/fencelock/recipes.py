@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from itertools import islice
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, NoReturn, Self, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn, Self
 
 from fencelock import _native
 from fencelock._api._base import LeaseBase, LockBase, callback_ids
@@ -43,11 +43,10 @@ from fencelock.lock import Lock
 if TYPE_CHECKING:
     from fencelock.client import Client, Holder
 
-LockT = TypeVar("LockT", bound=LockBase[Any])
-LeaseT = TypeVar("LeaseT", bound=LeaseBase)
 
-
-def to_locks(locks: Iterable[LockT | str], create: Callable[[str], LockT]) -> Iterator[LockT]:
+def to_locks[LockT: LockBase[Any]](
+    locks: Iterable[LockT | str], create: Callable[[str], LockT]
+) -> Iterator[LockT]:
     """Replaces each name among the arguments of `lock_all` by the lock that `create` makes."""
     if isinstance(locks, str):
         # A str is an iterable, too, whose letters would become locks.
@@ -57,7 +56,7 @@ def to_locks(locks: Iterable[LockT | str], create: Callable[[str], LockT]) -> It
     return (create(lock) if isinstance(lock, str) else lock for lock in locks)
 
 
-class LocksBase(Generic[LockT]):
+class LocksBase[LockT: LockBase[Any]]:
     """The common part of the synchronous and the asynchronous `Locks`."""
 
     __slots__ = ("__dict__", "_first", "_locks")
@@ -87,7 +86,7 @@ class LocksBase(Generic[LockT]):
         for lock in self._locks:
             check_not_nested(lock._key, has_timeout=has_timeout)
 
-    def _all_leases(self, first: LeaseT) -> list[LeaseT]:
+    def _all_leases[LeaseT: LeaseBase](self, first: LeaseT) -> list[LeaseT]:
         """Returns `first`, followed by the leases of the other locks that it carries."""
         leases = [first]
         for lock in self._locks[1:]:
@@ -100,7 +99,9 @@ class LocksBase(Generic[LockT]):
         """Returns the locks that are left to acquire, as no transaction has lent their leases."""
         return [lock for index, lock in enumerate(self._locks) if index not in lent]
 
-    def _in_order(self, lent: Mapping[int, LeaseT], others: Iterable[LeaseT]) -> list[LeaseT]:
+    def _in_order[LeaseT: LeaseBase](
+        self, lent: Mapping[int, LeaseT], others: Iterable[LeaseT]
+    ) -> list[LeaseT]:
         """Merges the leases of a transaction with those of the `_not_lent` locks."""
         rest = iter(others)
         return [lent[index] if index in lent else next(rest) for index in range(len(self._locks))]
@@ -406,11 +407,13 @@ class Election:
         return Watch(self._client, self._lock.name)
 
 
-Job = Callable[[], object] | Callable[[Lease], object]
+type Job = Callable[[], object] | Callable[[Lease], object]
 """The job of `once` or `every`: a function that takes the lease, or no argument."""
 
 
-def job_arguments(job: Callable[..., object], lease: LeaseT) -> tuple[LeaseT, ...]:
+def job_arguments[LeaseT: LeaseBase](
+    job: Callable[..., object], lease: LeaseT
+) -> tuple[LeaseT, ...]:
     """Returns a job's arguments: the lease, if the job has a parameter."""
     refuse_template(
         lease._lock.name,
@@ -426,7 +429,7 @@ def job_arguments(job: Callable[..., object], lease: LeaseT) -> tuple[LeaseT, ..
     return ()
 
 
-def once_lock(lock: LockT, tick: str, keep: Duration | None) -> LockT:
+def once_lock[LockT: LockBase[Any]](lock: LockT, tick: str, keep: Duration | None) -> LockT:
     """Derives the lock for one tick of a job from the lock with the job's name."""
     keep = optional_seconds(keep, "keep")
     return lock._with_native(lock._native.once(check_str(tick, "the tick"), keep))

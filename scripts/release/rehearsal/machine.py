@@ -86,7 +86,7 @@ class Runner:
             "JAVA_TOOL_OPTIONS": f"-Duser.home={cache}",
         }
         runner = cls(workspace, temporary, environment, log)
-        for name in ("gh", "plain-python-3.11"):
+        for name in ("gh", "plain-python-3.15"):
             runner.add_to_path(tool(name) / "bin")
         return runner
 

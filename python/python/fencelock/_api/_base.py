@@ -6,7 +6,7 @@ import itertools
 import sys
 import time
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, NoReturn, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, Self, cast
 
 from fencelock import _native
 from fencelock._arguments import _hints, _options
@@ -42,8 +42,7 @@ if TYPE_CHECKING:
     from fencelock._redis._connecting import LazyCheck
     from fencelock._transactions._kept import PendingJob
 
-LeaseT = TypeVar("LeaseT", bound="LeaseBase")
-OnLost = Callable[[LeaseT], object]
+type OnLost[LeaseT: LeaseBase] = Callable[[LeaseT], object]
 
 callback_ids = itertools.count(1)
 
@@ -169,7 +168,7 @@ class ClientBase(metaclass=_hints.HintedMeta):
 
 
 @_hints.with_hints(_hints.NOT_IN_LOCK)
-class LockBase(Generic[LeaseT], metaclass=_hints.HintedMeta):
+class LockBase[LeaseT: LeaseBase](metaclass=_hints.HintedMeta):
     """The options and the non-waiting methods of both `Lock` classes."""
 
     __slots__ = (

@@ -1,9 +1,7 @@
 """Resolves a URL or a Redis client to a server, and keeps one shared client for each server."""
 
-from __future__ import annotations
-
 from collections import deque
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
 from fencelock import _native
@@ -17,8 +15,6 @@ from fencelock._redis._clients import (
     summarize_settings,
 )
 from fencelock._redis._parameters import refuse_parameters
-
-ClientT = TypeVar("ClientT", bound=ClientBase)
 
 _server_cache: WeakKeyDictionary[object, tuple[object, Server]] = WeakKeyDictionary()
 """Caches the summary and server of each pool or cluster, as parsing a pool's settings is slow."""
@@ -76,7 +72,7 @@ def _without_plain_provider(server: Server) -> Server:
     return Server(server.url, server.tls) if is_plain else server
 
 
-def shared_client(
+def shared_client[ClientT: ClientBase](
     client_class: type[ClientT], server: Server, *, is_permanent: bool = True
 ) -> ClientT:
     """Returns the process-wide lazy client for a server. The first call creates it.

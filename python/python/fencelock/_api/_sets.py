@@ -1,18 +1,14 @@
 """The non-waiting methods of both `Leases` classes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
-from typing import Self, TypeVar
+from typing import Self
 
 from fencelock._api._base import LeaseBase
 from fencelock._scopes._held_sets import HeldSet
 from fencelock.errors import LossReason
 
-LeaseT = TypeVar("LeaseT", bound=LeaseBase)
 
-
-class LeasesBase(tuple[LeaseT, ...]):
+class LeasesBase[LeaseT: LeaseBase](tuple[LeaseT, ...]):
     """The common part of the synchronous and the asynchronous `Leases`."""
 
     # A tuple can have no slots, so the attributes are in `__dict__`.

@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iter
 from contextlib import aclosing, contextmanager, suppress
 from contextvars import ContextVar, Token
 from types import AsyncGeneratorType, GeneratorType
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 from weakref import ref
 
 from fencelock._arguments._deferred import has_kind, is_flask_stream
@@ -22,7 +22,6 @@ from fencelock.errors import NotHeldError
 if TYPE_CHECKING:
     from fencelock._api._base import LeaseBase, LockBase
 
-T = TypeVar("T")
 
 _END: Final = object()
 
@@ -162,7 +161,7 @@ def hold_for_response(
             _hold_in_starlette(response, _take_over(lease, current))
 
 
-def hold_for_result(function: Callable[..., object], result: T, lease: LeaseBase) -> T:
+def hold_for_result[T](function: Callable[..., object], result: T, lease: LeaseBase) -> T:
     """Like `hold_for_response`, and also for a bare generator in a request of Flask.
 
     Returns what the decorator returns in place of `result`.

@@ -3,21 +3,16 @@
 A plain decorator can hide an `async def` or a generator function, so only the result shows this.
 """
 
-from __future__ import annotations
-
 import inspect
-import opcode
 import sys
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
-from typing import TYPE_CHECKING, Any, Final, TypeGuard
+from typing import Any, Final, TypeGuard
+lazy import asyncio
+lazy from concurrent.futures import Future
 
 from fencelock._arguments._options import deferred_kind
-
-if TYPE_CHECKING:
-    import asyncio
-    from concurrent.futures import Future
 
 _BODY_TYPES: Final = (CoroutineType, GeneratorType, AsyncGeneratorType)
 
@@ -42,13 +37,7 @@ def refuse_class(function: object) -> None:
 
 
 def _is_unstarted(generator: AsyncGeneratorType[Any, Any]) -> bool:
-    frame = generator.ag_frame
-    if frame is None or generator.ag_running:
-        return False
-    if (is_suspended := getattr(generator, "ag_suspended", None)) is not None:
-        return not is_suspended
-    # Python 3.11 lacks `ag_suspended`. There, a new frame rests at the instruction that made it.
-    return frame.f_code.co_code[frame.f_lasti] == opcode.opmap["RETURN_GENERATOR"]
+    return inspect.getasyncgenstate(generator) == inspect.AGEN_CREATED
 
 
 def _is_own_body(function: Callable[..., object], result: object) -> bool:

@@ -1,16 +1,11 @@
 """Errors that suggest the right call, for users of other lock libraries and for common mistakes."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Mapping
-from typing import Final, NoReturn, Self, TypeVar, cast
+from typing import Final, NoReturn, Self, cast
 
 from fencelock._secrets import hide_passwords
 from fencelock.errors import InvalidArgumentError
-
-ClassT = TypeVar("ClassT", bound=type)
-DecoratorT = TypeVar("DecoratorT", bound=Callable[..., object])
 
 
 class Hint:
@@ -37,7 +32,7 @@ class Hint:
 
 
 def sync_only(cls: str, *, is_listed: bool = False) -> Hint:
-    """Returns the hint that stands in for `__aenter__` in a synchronous class."""
+    """Returns the hint for `__aexit__` of a synchronous class, which `async with` reads first."""
     return Hint(
         f"{cls} is for `with`, and would block the event loop; in `async def` use fencelock.aio",
         is_listed=is_listed,
@@ -45,7 +40,7 @@ def sync_only(cls: str, *, is_listed: bool = False) -> Hint:
 
 
 def async_only(cls: str) -> Hint:
-    """Returns the hint that stands in for `__enter__` in an asynchronous class."""
+    """Returns the hint for `__exit__` of an asynchronous class, which `with` reads first."""
     return Hint(f"{cls} is for `async with`, not `with`")
 
 
@@ -66,7 +61,9 @@ class _Decorator:
     __bool__ = __enter__ = __exit__ = __aenter__ = __aexit__ = __await__ = _refuse
 
 
-def as_decorator(decorate: DecoratorT, misuse: str) -> DecoratorT:
+def as_decorator[DecoratorT: Callable[..., object]](
+    decorate: DecoratorT, misuse: str
+) -> DecoratorT:
     """Makes `if`, `with` and `await` of a decorator fail with the message `misuse`.
 
     A plain function counts as true, so the body of an `if` would run without the lock.
@@ -180,7 +177,7 @@ def attribute_error(instance: object, name: str, hints: Mapping[str, str]) -> At
     return AttributeError(message, name=name, obj=instance)
 
 
-def with_hints(hints: Mapping[str, str]) -> Callable[[ClassT], ClassT]:
+def with_hints[ClassT: type](hints: Mapping[str, str]) -> Callable[[ClassT], ClassT]:
     """Returns a class decorator that adds a `Hint` for each entry. The class must use `HintedMeta`.
 
     A `__getattr__` could do the same, but would slow down every other attribute.

@@ -4,8 +4,6 @@ Equal arguments must give one name in every process. So dicts are written in the
 keys, and a value that prints a set or an address is refused.
 """
 
-from __future__ import annotations
-
 import enum
 import re
 from collections import Counter, OrderedDict, deque

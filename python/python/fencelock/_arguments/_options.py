@@ -1,7 +1,5 @@
 """Validation of the arguments of the public classes."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 import math
@@ -10,19 +8,19 @@ import reprlib
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from fencelock import _native
 from fencelock._secrets import hide_passwords
 from fencelock.errors import InvalidArgumentError
 
-Duration: TypeAlias = int | float | timedelta
+type Duration = int | float | timedelta
 """A duration: seconds as int or float, or a `timedelta`."""
 
-Pem: TypeAlias = str | os.PathLike[str] | bytes
+type Pem = str | os.PathLike[str] | bytes
 """Certificates or a key in PEM: a file's path, or the text."""
 
-TlsParts: TypeAlias = tuple[
+type TlsParts = tuple[
     str | bytes | None,
     str | bytes | None,
     str | bytes | None,
@@ -254,9 +252,6 @@ def lock_options(*given: Any) -> LockOptions:  # noqa: ANN401
     return _convert_lock_options.__wrapped__(*given)
 
 
-CallbackT = TypeVar("CallbackT", bound=Callable[..., object])
-
-
 def deferred_kind(value: object) -> str | None:
     """Names the kind of a coroutine or generator function; returns None for other values."""
     kinds: dict[str, Callable[[object], bool]] = {
@@ -269,7 +264,9 @@ def deferred_kind(value: object) -> str | None:
     return next(found, None)
 
 
-def check_callback(value: CallbackT, name: str, *, allow: str | None = None) -> CallbackT:
+def check_callback[CallbackT: Callable[..., object]](
+    value: CallbackT, name: str, *, allow: str | None = None
+) -> CallbackT:
     """Validates a callback. Coroutine and generator functions are rejected, except for `allow`."""
     if not callable(value):
         raise InvalidArgumentError(
@@ -284,7 +281,7 @@ def check_callback(value: CallbackT, name: str, *, allow: str | None = None) -> 
     return value
 
 
-def check_on_lost(value: CallbackT) -> CallbackT:
+def check_on_lost[CallbackT: Callable[..., object]](value: CallbackT) -> CallbackT:
     """Checks an `on_lost` callback. A generator function is allowed, and runs to its end."""
     return check_callback(value, "on_lost", allow="a generator function")
 

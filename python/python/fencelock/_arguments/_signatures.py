@@ -1,14 +1,12 @@
 """Reads the parameters of a program's function without evaluating its annotations.
 
-From Python 3.14 on, `inspect.signature` runs the annotations in each of its formats. They may name
-a class that is not defined yet, or that is imported only for type checkers.
+`inspect.signature` runs the annotations in each of its formats. They may name a class that is not
+defined yet, or that is imported only for type checkers.
 """
-
-from __future__ import annotations
 
 import functools
 import inspect
-import sys
+from annotationlib import Format
 from collections.abc import Callable
 from types import FunctionType, MethodType
 from typing import Any, Self
@@ -20,18 +18,7 @@ def read_signature(function: Callable[..., object]) -> inspect.Signature:
     Raises:
         ValueError: Python can't read this signature, as for some built-in functions.
     """
-    if sys.version_info >= (3, 14):
-        function = _without_annotations(function)
-    return _annotated_signature(function)
-
-
-def _annotated_signature(function: Callable[..., object]) -> inspect.Signature:
-    """Returns the whole signature. An annotation with an unknown name is a forward reference."""
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format
-
-        return inspect.signature(function, annotation_format=Format.FORWARDREF)
-    return inspect.signature(function)
+    return inspect.signature(_without_annotations(function))
 
 
 def _without_annotations(function: Any) -> Any:  # noqa: ANN401
@@ -90,7 +77,8 @@ class ShownSignature(inspect.Signature):
         """Initializes the base class when one of its attributes is first missed."""
         if "_source" in vars(self):
             function, hidden = self._source
-            full = _without_parameter(_annotated_signature(function), hidden)
+            annotated = inspect.signature(function, annotation_format=Format.FORWARDREF)
+            full = _without_parameter(annotated, hidden)
             parameters = list(full.parameters.values())
             super().__init__(parameters, return_annotation=full.return_annotation)
         return object.__getattribute__(self, name)

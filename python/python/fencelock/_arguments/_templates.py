@@ -3,8 +3,6 @@
 Braces also mark a hash tag of Redis Cluster, as in `"{billing}:cleanup"`.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 import re
@@ -12,13 +10,14 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 from string import Formatter
 from typing import Any, Final
+lazy from difflib import get_close_matches
 
 from fencelock._arguments._names import StrictNameFormatter
 from fencelock._arguments._signatures import read_signature
 from fencelock._arguments._warnings import function_name, warn_once
 from fencelock.errors import InvalidArgumentError
 
-LockName = str | Callable[..., str]
+type LockName = str | Callable[..., str]
 """A template such as `"invoice-{id}"`, or a function that takes the call's arguments."""
 
 _LEADING_TAG: Final = re.compile(r"\{[^{}]+\}:")
@@ -111,8 +110,6 @@ def refuse_template(name: str, function: Callable[..., object], advice: str) -> 
 def _refuse_typos(name: str, tags: Collection[str], parameters: list[str]) -> None:
     for tag in sorted(tags):
         # Few programs have such a name, so the others don't pay for this import.
-        from difflib import get_close_matches
-
         is_positional = not tag or tag.isdecimal()
         candidates = [one for one in parameters if one not in ("args", "kwargs")]
         if meant := parameters if is_positional else get_close_matches(tag, candidates):

@@ -1,7 +1,5 @@
 """Logs likely mistakes that can't be refused, as a correct program may do the same."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 

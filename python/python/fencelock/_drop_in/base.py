@@ -1,13 +1,11 @@
 """The parts of the synchronous and asynchronous drop-ins that never wait."""
 
-from __future__ import annotations
-
 import functools
 import itertools
 import math
 import operator
 import sys
-from typing import Any, ClassVar, Final, Generic, Literal, TypeVar
+from typing import Any, ClassVar, Final, Literal
 
 from fencelock._api._base import ClientBase, LeaseBase, LockBase
 from fencelock._arguments._options import check_bool, short_repr
@@ -27,8 +25,6 @@ from fencelock._redis._clients import (
 from fencelock._redis._probes import Check, can_call
 from fencelock._secrets import hide_passwords
 from fencelock.errors import FencelockError, InvalidArgumentError, UnsupportedError
-
-ClientT = TypeVar("ClientT", bound=ClientBase)
 
 RENEWED_TTL: Final = 30.0
 """The TTL of a renewed lock in seconds. It is long, as redis-py programs don't expect a loss."""
@@ -76,7 +72,7 @@ def _classes_after_mixin(lock_class: type, library: str) -> tuple[type, ...]:
     )
 
 
-class DropInBase(Generic[ClientT]):
+class DropInBase[ClientT: ClientBase]:
     """A mixin that precedes the `Lock` of the library (redis-py or valkey-py) in the MRO."""
 
     _library: ClassVar[str]
@@ -309,7 +305,7 @@ class DropInBase(Generic[ClientT]):
     def _seconds(self, time: Any, what: str) -> float:  # noqa: ANN401
         try:
             number = math.nan if isinstance(time, (str, bytes)) else float(time)
-        except (TypeError, OverflowError):
+        except TypeError, OverflowError:
             number = math.nan
         if math.isnan(number):
             raise self._invalid_argument(f"{what} is {short_repr(time)}; give a number of seconds")
@@ -334,7 +330,7 @@ class DropInBase(Generic[ClientT]):
         """Returns the seconds between the library's attempts; None for a value that is no time."""
         try:
             time = float(self.sleep if sleep is None else sleep)
-        except (TypeError, ValueError, OverflowError):
+        except TypeError, ValueError, OverflowError:
             return None
         return min(time, _MAX_SLEEP) if time > 0 else None
 

@@ -8,12 +8,10 @@ A selected database belongs to one connection, which a fork, a timeout or the po
 any time. So after a `SELECT`, a client is checked at each acquire.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Generic, TypeVar
+from typing import Any
 from weakref import WeakKeyDictionary, ref
 
 from fencelock._api import _servers
@@ -21,10 +19,8 @@ from fencelock._api._base import ClientBase
 from fencelock._redis._clients import Server, client_behind, summarize_settings, unwrapped_library
 from fencelock._redis._probes import Check, Keys, compare_databases, compare_keys
 
-ClientT = TypeVar("ClientT", bound=ClientBase)
 
-
-class Place(Generic[ClientT]):
+class Place[ClientT: ClientBase]:
     """Where the drop-ins lock for one pool, cluster or single connection.
 
     Attributes:
@@ -155,7 +151,10 @@ def _watch_select(home: Any) -> None:  # noqa: ANN401
     home.select = select
 
 
-def known_of_pool(client_class: type[ClientT], theirs: Any) -> Place[ClientT] | None:  # noqa: ANN401
+def known_of_pool[ClientT: ClientBase](
+    client_class: type[ClientT],
+    theirs: Any,  # noqa: ANN401
+) -> Place[ClientT] | None:
     """Returns the place of an unwrapped client if its pool has one already; otherwise None.
 
     A client that has a connection of its own does not use the place of its pool.
@@ -178,7 +177,7 @@ def _watch_replies(theirs: object, place: Place[Any], places: _Places) -> None:
         callbacks["SELECT"] = _SelectCallback(callbacks.get("SELECT"), places)
 
 
-def find(client_class: type[ClientT], theirs: Any) -> Place[ClientT]:  # noqa: ANN401
+def find[ClientT: ClientBase](client_class: type[ClientT], theirs: Any) -> Place[ClientT]:  # noqa: ANN401
     """Returns the place of a Redis client, which may be behind a wrapper. It does no I/O.
 
     Raises:

@@ -1,7 +1,5 @@
 """The library's exceptions for a server that refuses to serve, such as a full one."""
 
-from __future__ import annotations
-
 import functools
 from importlib import import_module
 from typing import Final

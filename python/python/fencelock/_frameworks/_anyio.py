@@ -7,8 +7,6 @@ Importing this module installs the hook.
 
 # ruff: noqa: ANN401
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from contextvars import ContextVar

@@ -7,8 +7,6 @@ Django has no signals for transactions, so this module wraps methods of its conn
 # mypy: disable-error-code="import-untyped"
 # ruff: noqa: ANN401
 
-from __future__ import annotations
-
 import functools
 import threading
 from collections.abc import Callable
@@ -16,7 +14,6 @@ from contextvars import ContextVar
 from typing import Any
 from weakref import ref
 
-import django
 from django.conf import settings
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -48,7 +45,7 @@ class _DjangoTransaction(Transaction):
         self.thread = threading.get_ident()
         # `on_commit` refuses these jobs, which have run outside `atomic` with autocommit off.
         self._manual_jobs: list[PendingJob] = []
-        # Django drops hooks only with the savepoints of `atomic`, not with those of `savepoint()`.
+        # Django drops hooks only with the savepoints of `atomic`, not those of `savepoint_create`.
         self.jobs: list[PendingJob] = []
         self.jobs_before_savepoint: dict[str, int] = {}
 
@@ -204,7 +201,5 @@ _wrap(BaseDatabaseWrapper, "close", _close)
 _wrap(BaseDatabaseWrapper, "set_autocommit", _set_autocommit)
 _wrap(BaseDatabaseWrapper, "savepoint", _savepoint)
 _wrap(BaseDatabaseWrapper, "savepoint_rollback", _savepoint_rollback)
-# Older versions can't tell the transaction of a test from that of a program.
-if django.VERSION >= (4, 1):
-    _wrap(CursorWrapper, "_execute_with_wrappers", _execute)
-    finders.append(_find_open)
+_wrap(CursorWrapper, "_execute_with_wrappers", _execute)
+finders.append(_find_open)

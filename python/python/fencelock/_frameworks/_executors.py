@@ -6,8 +6,6 @@ transactions, and under the locks of its submitter. Importing this module instal
 
 # ruff: noqa: ANN401
 
-from __future__ import annotations
-
 import functools
 import sys
 from collections.abc import Callable

@@ -7,8 +7,6 @@ handed to others. `_sqlalchemy_orm` reports the transactions of sessions.
 
 # ruff: noqa: ANN401
 
-from __future__ import annotations
-
 import functools
 import sys
 from collections.abc import Callable, Iterator

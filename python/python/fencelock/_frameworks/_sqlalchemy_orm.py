@@ -1,7 +1,5 @@
 """Reports the transactions of SQLAlchemy's sessions. Importing this module installs the hooks."""
 
-from __future__ import annotations
-
 import functools
 import threading
 from collections.abc import Iterator

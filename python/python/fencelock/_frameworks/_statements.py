@@ -1,7 +1,5 @@
 """Tells SQL that only reads from SQL that may write, and whether a statement has failed."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

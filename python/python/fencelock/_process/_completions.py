@@ -4,16 +4,13 @@ Each loop watches one descriptor. It becomes readable when the server responds o
 connection, or when the engine has completed an operation.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
-from typing import Any, Generic, Protocol, TypeAlias, TypeVar, TypeVarTuple
+from typing import Any, Protocol
 
 from fencelock import _native
 
-Ts = TypeVarTuple("Ts")
-BeginOperation: TypeAlias = Callable[[_native.Port, int, *Ts], object]
+type BeginOperation[*Ts] = Callable[[_native.Port, int, *Ts], object]
 """A `begin_*` function of the extension. It takes the port and the id to report the result with.
 
 If it returns True, the operation has succeeded at once, and nothing is reported.
@@ -33,10 +30,7 @@ class Receiver(Protocol):
         """Delivers the operation's error."""
 
 
-ReceiverT = TypeVar("ReceiverT", bound=Receiver)
-
-
-class CompletionQueue(Generic[ReceiverT]):
+class CompletionQueue[ReceiverT: Receiver]:
     """The pending operations of one event loop or hub, with the port on which they complete."""
 
     __slots__ = ("__weakref__", "native", "operation_ids", "receivers")

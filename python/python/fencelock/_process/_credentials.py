@@ -4,26 +4,25 @@ The engine knows a function only by an id, and the client owns it. So a function
 client does not keep the two alive. Each call runs on a daemon thread, which delays no exit.
 """
 
-from __future__ import annotations
-
 import inspect
 import itertools
 import os
 import traceback
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, TypeAlias
+from typing import Any
 from weakref import WeakValueDictionary
+lazy import asyncio
 
 from fencelock import _native
 from fencelock._process import _events, _greenlets
 from fencelock.errors import InvalidArgumentError
 
-Login: TypeAlias = tuple[str | bytes | None, str | bytes] | tuple[str | bytes]
+type Login = tuple[str | bytes | None, str | bytes] | tuple[str | bytes]
 """A user and a password, or only a password. Without a user, the URL's applies."""
 
-CredentialsFunction: TypeAlias = Callable[[], Login | Awaitable[Login]]
+type CredentialsFunction = Callable[[], Login | Awaitable[Login]]
 
-RunCoroutine: TypeAlias = Callable[[Callable[[], Coroutine[Any, Any, object]]], object]
+type RunCoroutine = Callable[[Callable[[], Coroutine[Any, Any, object]]], object]
 """Runs a coroutine function in an event loop, and blocks until it has returned."""
 
 _ids = itertools.count(1)
@@ -32,8 +31,6 @@ _sources: WeakValueDictionary[int, CredentialSource] = WeakValueDictionary()
 
 def run_in_new_loop(function: Callable[[], Coroutine[Any, Any, object]]) -> object:
     """Runs a coroutine function in an event loop of its own, as the caller's may be blocked."""
-    import asyncio
-
     return asyncio.run(function())
 
 
@@ -66,7 +63,7 @@ class CredentialSource:
             return
         try:
             request.succeed(*_read_login(result))
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             request.fail(f"it returned a {type(result).__name__}, not (user, password) as texts")
 
     def _call(self) -> object:

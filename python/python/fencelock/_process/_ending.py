@@ -108,7 +108,7 @@ def end_wait() -> None:
 def _start_watcher() -> None:
     _native.note_main_thread_ended()
     if not any(other.name == _Watcher.NAME for other in threading.enumerate()):
-        # Python before 3.12.3 may refuse to start a thread here. Locks work without the watcher.
+        # The system may refuse another thread. Locks work without the watcher.
         with contextlib.suppress(RuntimeError):
             _greenlets.start_daemon(_Watcher().run, _Watcher.NAME)
 

@@ -14,7 +14,7 @@ import threading
 import traceback
 from collections import deque
 from collections.abc import Callable, Generator
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 from weakref import WeakValueDictionary
 
 from fencelock import _native
@@ -25,7 +25,6 @@ if TYPE_CHECKING:
     from fencelock._api._base import LeaseBase
     from fencelock._scopes._held_sets import LossNotice
 
-LeaseT = TypeVar("LeaseT", bound="LeaseBase")
 
 logger = logging.getLogger("fencelock")
 logger.addFilter(hide_in_record)
@@ -153,7 +152,7 @@ def _notify_lost(callback_id: int) -> None:
         newer._notify_lost(callback_id)
 
 
-def run_callback(callback: Callable[[LeaseT], object], lease: LeaseT) -> None:
+def run_callback[LeaseT: LeaseBase](callback: Callable[[LeaseT], object], lease: LeaseT) -> None:
     """Calls an `on_lost` callback, and logs any exception that it raises."""
     try:
         result = callback(lease)

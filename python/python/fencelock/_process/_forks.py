@@ -4,22 +4,17 @@ uWSGI forks in C, and runs none of Python's hooks by default. The engine detects
 detects a daemon that closes all descriptors, and treats it as a child.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
-from typing import TypeVar
 
 from fencelock import _native
-
-HookT = TypeVar("HookT", bound=Callable[[], object])
 
 generation = _native.fork_generation()
 """The engine's fork generation at the last `check_for_fork`. It changes in each forked child."""
 _child_hooks: list[Callable[[], object]] = []
 
 
-def after_fork(hook: HookT) -> HookT:
+def after_fork[HookT: Callable[[], object]](hook: HookT) -> HookT:
     """Registers a hook that discards the parent's threads and descriptors in a forked child."""
     _child_hooks.append(hook)
     return hook

@@ -5,8 +5,6 @@ thread. A thread whose frame is not recognized counts as running. No other modul
 variables, and this one never looks for those of fencelock's own functions.
 """
 
-from __future__ import annotations
-
 import selectors
 import sys
 import threading
@@ -26,9 +24,6 @@ def current_frames() -> dict[int, FrameType]:
 
 def joined_thread(frame: FrameType) -> threading.Thread | None:
     """Returns the thread that the frame joins without a timeout."""
-    # Before Python 3.13, `join` waits in another method.
-    if frame.f_code.co_name == "_wait_for_tstate_lock" and frame.f_back is not None:
-        frame = frame.f_back
     if frame.f_code is not threading.Thread.join.__code__ or frame.f_locals["timeout"] is not None:
         return None
     thread: threading.Thread = frame.f_locals["self"]

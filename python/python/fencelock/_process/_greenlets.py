@@ -15,14 +15,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from contextvars import Context
 from importlib import import_module
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from weakref import WeakKeyDictionary, ref
 
 from fencelock import _native
 from fencelock._process import _forks
-from fencelock._process._completions import BeginOperation, CompletionQueue, Ts
-
-ResultT = TypeVar("ResultT")
+from fencelock._process._completions import BeginOperation, CompletionQueue
 
 SHORTEST_TIMER: Final = 0.001
 """The shortest time, in seconds, for which gevent on libuv starts a timer without a warning."""
@@ -72,7 +70,7 @@ class Hub(CompletionQueue[Waiter]):
         """Stops watching the descriptor, which is closed in a forked child."""
         raise NotImplementedError
 
-    def run(self, begin: BeginOperation[*Ts], *args: *Ts) -> Any:  # noqa: ANN401
+    def run[*Ts](self, begin: BeginOperation[*Ts], *args: *Ts) -> Any:  # noqa: ANN401
         """Runs an operation and returns its result. A `kill` or a `Timeout` cancels it cleanly."""
         result = self.finish(*self.begin(begin, *args))
         # The greenlet may resume long after the grant, so the engine decides whether the lease is
@@ -81,7 +79,7 @@ class Hub(CompletionQueue[Waiter]):
             result = self.finish(*self.begin(result.begin_resume))
         return result
 
-    def begin(self, begin: BeginOperation[*Ts], *args: *Ts) -> tuple[int, Waiter, object]:
+    def begin[*Ts](self, begin: BeginOperation[*Ts], *args: *Ts) -> tuple[int, Waiter, object]:
         """Starts an operation. Pass the returned tuple to `finish` to wait for it."""
         operation_id, waiter = next(self.operation_ids), self.new_waiter()
         operation = begin(self.native, operation_id, *args)
@@ -236,7 +234,9 @@ def current_hub() -> Hub | None:
     return our_hub
 
 
-def call(block: Callable[[*Ts], ResultT], begin: BeginOperation[*Ts], *args: *Ts) -> ResultT:
+def call[*Ts, ResultT](
+    block: Callable[[*Ts], ResultT], begin: BeginOperation[*Ts], *args: *Ts
+) -> ResultT:
     """Runs an engine operation by `block`, or under a hub by `begin`, so that other greenlets run.
 
     Acquires and releases make this choice inline, as one more call would slow down a free lock.
@@ -280,7 +280,7 @@ def start_daemon(run: Callable[[], object], name: str) -> threading.Thread | Non
 
 def join(thread: threading.Thread, seconds: float) -> None:
     """Waits up to `seconds` for a thread from `start_daemon` to end."""
-    # From Python 3.13 on, eventlet's `join` raises on a timeout.
+    # eventlet's `join` raises on a timeout.
     eventlet = sys.modules.get("eventlet.timeout")
     errors = [] if eventlet is None else [eventlet.Timeout]
     with suppress(*errors):
@@ -302,15 +302,13 @@ def _real_thread_starter() -> Callable[..., object] | None:
     """Returns a function that starts a real thread, if `threading` would start a greenlet."""
     if current_hub() is not None:
         return None
-    monkey = sys.modules.get("gevent.monkey")
+    monkey, patcher = sys.modules.get("gevent.monkey"), sys.modules.get("eventlet.patcher")
+    start = None
     if monkey is not None and monkey.is_module_patched("threading"):
-        start: Callable[..., object] = monkey.get_original("_thread", "start_new_thread")
-        return start
-    patcher = sys.modules.get("eventlet.patcher")
-    if patcher is not None and patcher.is_monkey_patched("thread"):
+        start = monkey.get_original("_thread", "start_new_thread")
+    elif patcher is not None and patcher.is_monkey_patched("thread"):
         start = patcher.original("_thread").start_new_thread
-        return start
-    return None
+    return start
 
 
 @_forks.after_fork

@@ -8,16 +8,16 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 from weakref import ref
 
 if TYPE_CHECKING:
     from fencelock._api._base import LeaseBase, LockBase
 
-LockKey: TypeAlias = tuple[str, str, str]
+type LockKey = tuple[str, str, str]
 """A lock's server, prefix and name: the same for all objects of one lock."""
 
-BlockingWait: TypeAlias = "tuple[LockBase[Any], float | None, BlockingWait | None]"
+type BlockingWait = tuple[LockBase[Any], float | None, BlockingWait | None]
 """A blocking acquire: its lock, its timeout, and the acquire that it has interrupted, if any.
 
 Only a signal handler can begin an acquire while its thread is blocked in another one.

@@ -4,8 +4,6 @@ Without the GIL, reading the frame of another running thread may crash the inter
 `with` records what is needed from its own frame (`_entries.FrameInfo`).
 """
 
-from __future__ import annotations
-
 import sys
 from typing import Final
 

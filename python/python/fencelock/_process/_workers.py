@@ -1,7 +1,5 @@
 """Closes fencelock in `multiprocessing` workers, which often exit without running `atexit`."""
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

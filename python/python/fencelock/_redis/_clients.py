@@ -3,15 +3,13 @@
 A wrong address or database would allow two holders, so any setting that can't be read is rejected.
 """
 
-from __future__ import annotations
-
 import copy
 import functools
 import os
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol
 from urllib.parse import quote
 
 from fencelock._arguments._options import TlsParts
@@ -29,10 +27,10 @@ class _PoolProtocol(Protocol):
     def connection_kwargs(self) -> object: ...
 
 
-RedisClient: TypeAlias = _ClientProtocol | _PoolProtocol
+type RedisClient = _ClientProtocol | _PoolProtocol
 """A client, a connection pool or a cluster of redis-py or valkey-py, also for asyncio."""
 
-Settings: TypeAlias = Mapping[str, Any]
+type Settings = Mapping[str, Any]
 
 NO_TLS: Final[TlsParts] = (None,) * 6
 

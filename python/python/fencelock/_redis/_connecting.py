@@ -7,6 +7,7 @@ from contextlib import suppress
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
+lazy import asyncio
 
 from fencelock._redis._clients import library_of, source_of
 from fencelock._redis._probes import (
@@ -24,7 +25,6 @@ from fencelock._scopes._tracking import trio_task
 from fencelock.errors import InvalidArgumentError, UnavailableError
 
 if TYPE_CHECKING:
-    import asyncio
     from collections.abc import Awaitable, Callable
 
     from fencelock._api._base import ClientBase
@@ -113,8 +113,6 @@ class LazyCheck:
         if not can_call(_as_client(self._given), is_async=True) or trio_task() is not None:
             # Only an asynchronous Redis client can be awaited, and only in asyncio.
             return self.run(ours)
-        import asyncio
-
         async with self._tasks.setdefault(asyncio.get_running_loop(), asyncio.Lock()):
             await run_check_async(self._check(ours), run_operation)
 

@@ -4,8 +4,6 @@ fencelock can't apply them: the library's own locks ignore them, so the two kind
 longer exclude each other.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from fencelock.errors import InvalidArgumentError

@@ -12,7 +12,7 @@ import inspect
 import os
 from collections.abc import Generator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from fencelock._process import _greenlets
 from fencelock._redis._sending import kind_of
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
 
     from fencelock._api._base import ClientBase
 
-T = TypeVar("T")
 
 PROBE_EXPIRY_MS: Final = 60_000
 """How long a probe's key stays if its check ends without deleting it."""
@@ -68,7 +67,7 @@ class Search(NamedTuple):
         return self.key, self.token, _RELEASE, 0, None
 
 
-Check: TypeAlias = Generator[Call | Search, object, T]
+type Check[T] = Generator[Call | Search, object, T]
 
 
 def can_call(client: object, *, is_async: bool) -> bool:
@@ -159,7 +158,7 @@ def open_connections(client: object) -> list[Any]:
     return [one for one in known if getattr(one, "_sock", None) or getattr(one, "_writer", None)]
 
 
-def run_check(check: Check[T]) -> T:
+def run_check[T](check: Check[T]) -> T:
     """Performs the steps of a check on this thread, and returns its result."""
     try:
         step = next(check)
@@ -182,7 +181,7 @@ def _search(step: Search) -> object:
     return hub.run(native.begin_token_action, *step.arguments)
 
 
-async def run_check_async(check: Check[T], run_operation: Callable[..., Awaitable[Any]]) -> T:
+async def run_check_async[T](check: Check[T], run_operation: Callable[..., Awaitable[Any]]) -> T:
     """Like `run_check`, in an event loop. `run_operation` awaits an operation of the engine."""
     try:
         step = next(check)

@@ -5,8 +5,6 @@ command goes directly to one of the client's connections. A cluster client makes
 given the target node, and still follows redirects.
 """
 
-from __future__ import annotations
-
 import functools
 import sys
 from contextlib import nullcontext

@@ -13,7 +13,7 @@ import inspect
 import sys
 from collections.abc import Callable, Hashable
 from types import FrameType
-from typing import TYPE_CHECKING, Protocol, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Protocol
 
 from fencelock._process._frames import frame_self
 from fencelock._process._no_gil import NO_GIL
@@ -71,8 +71,9 @@ class FrameInfo:
         return frame is not None
 
 
-HeldT = TypeVar("HeldT", bound=SupportsIsHeld)
-Entry: TypeAlias = tuple[FrameType | None, HeldT, FrameInfo | None, "CallerId | None", Hashable]
+type Entry[HeldT: SupportsIsHeld] = tuple[
+    FrameType | None, HeldT, FrameInfo | None, CallerId | None, Hashable
+]
 """An open `with` block.
 
 It has the entering frame, the leases, the `FrameInfo` if there is no GIL, the caller, and the
@@ -80,7 +81,7 @@ result of `Entries.index`, or None if that was not called.
 """
 
 
-class Entries(dict[int, Entry[HeldT]]):
+class Entries[HeldT: SupportsIsHeld](dict[int, Entry[HeldT]]):
     """The open blocks of a lock object, oldest first, by the `id` of what each holds.
 
     A block adds its entry by an assignment, after which Python runs no signal handler. If other
@@ -109,7 +110,7 @@ class Entries(dict[int, Entry[HeldT]]):
         if len(self) == 1:
             try:
                 (only,) = self.values()
-            except (ValueError, RuntimeError):  # Another thread has entered or left meanwhile.
+            except ValueError, RuntimeError:  # Another thread has entered or left meanwhile.
                 pass
             else:
                 return only
@@ -135,7 +136,7 @@ class Entries(dict[int, Entry[HeldT]]):
         self.pop(key, None)
 
 
-def _search(
+def _search[HeldT: SupportsIsHeld](
     newest_first: list[Entry[HeldT]], name: str, exiting: FrameInfo, caller: CallerId
 ) -> Entry[HeldT]:
     """Finds the entry of an exiting block that the index does not have."""
@@ -173,7 +174,9 @@ def _search(
     )
 
 
-def _find_by_task(newest_first: list[Entry[HeldT]], caller: CallerId) -> Entry[HeldT] | None:
+def _find_by_task[HeldT: SupportsIsHeld](
+    newest_first: list[Entry[HeldT]], caller: CallerId
+) -> Entry[HeldT] | None:
     """Finds the calling task's innermost block, if its blocks nest and their frame does not run.
 
     A compiled coroutine enters in the frame that awaits it. When it is resumed by an exception,
@@ -189,12 +192,12 @@ def _is_task(caller: CallerId | None) -> bool:
     return caller is not None and caller[1] is not None
 
 
-def _site_of(entry: Entry[HeldT]) -> Hashable:
+def _site_of[HeldT: SupportsIsHeld](entry: Entry[HeldT]) -> Hashable:
     *_, caller, site = entry
     return site or frame_info_of(entry).site(caller)
 
 
-def frame_info_of(entry: Entry[HeldT]) -> FrameInfo:
+def frame_info_of[HeldT: SupportsIsHeld](entry: Entry[HeldT]) -> FrameInfo:
     """Describes the frame of an entry's `with` statement. The `owner` may be missing."""
     return entry[2] or FrameInfo(entry[0], with_owner=False)
 

@@ -11,7 +11,7 @@ import sys
 import threading
 from collections.abc import Iterator
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 from weakref import ref
 
 from fencelock._process import _ending, _greenlets
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from fencelock._scopes._held_sets import HeldSet
 
 
-CallerId: TypeAlias = "tuple[ThreadLeases, ref[object] | None, ref[object] | None]"
+type CallerId = tuple[ThreadLeases, ref[object] | None, ref[object] | None]
 """Identifies a caller by thread, task and greenlet. None of the three is ever reused."""
 
 _EXECUTOR_PACKAGES = {"anyio", "asgiref", "asyncio", "concurrent", "threading", "trio"}
@@ -41,7 +41,7 @@ class _ThisThread(threading.local):
 
 this_thread = _ThisThread()
 
-Scope: TypeAlias = "tuple[CallerId, ref[LeaseBase] | ref[HeldSet], Scope | None]"
+type Scope = tuple[CallerId, ref[LeaseBase] | ref[HeldSet], Scope | None]
 """A scope's caller, its lease or set, and the scope around it."""
 
 _current_scope: ContextVar[Scope | None] = ContextVar("fencelock_inside", default=None)

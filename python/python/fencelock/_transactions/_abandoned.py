@@ -4,8 +4,6 @@ An abandoned session or connection frees its locks when it is collected. It is p
 cycle, which an idle process would never collect, while its leases are renewed.
 """
 
-from __future__ import annotations
-
 import gc
 from contextlib import suppress
 from typing import Final, NoReturn

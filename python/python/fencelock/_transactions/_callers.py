@@ -9,7 +9,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Iterator
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 from weakref import WeakKeyDictionary, ref
 
 from fencelock import _native
@@ -18,7 +18,7 @@ from fencelock._scopes._tracking import current_caller
 if TYPE_CHECKING:
     from fencelock._transactions._kept import Transaction
 
-Identity: TypeAlias = "tuple[int, object, ref[Any] | None]"
+type Identity = tuple[int, object, ref[Any] | None]
 """The process, the thread and the task. Greenlets need no id, as each begins with a new context."""
 
 _substitution: ContextVar[tuple[Identity, Identity] | None] = ContextVar(

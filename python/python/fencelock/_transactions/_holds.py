@@ -1,6 +1,6 @@
 """Finds the transactions of SQLAlchemy that are used between an acquire and its release.
 
-A session may be used in a task or thread that the holder starts, as by `asyncio.wait_for`. Such a
+A session may be used in a task or thread that the holder starts, as by `asyncio.gather`. Such a
 child inherits a copy of the holder's context, so it reports to an object that both copies share.
 A task that is still running at the release was not awaited, and has its transactions to itself.
 """
@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextvars import ContextVar
 from itertools import count
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary, WeakSet, ref
 
 from fencelock._transactions._callers import (
@@ -25,7 +25,7 @@ from fencelock._transactions._callers import (
 if TYPE_CHECKING:
     from fencelock._transactions._kept import Transaction
 
-Owners: TypeAlias = "frozenset[ref[Transaction]]"
+type Owners = frozenset[ref[Transaction]]
 """The transactions that have worked under a kept lease, and so may share it."""
 
 is_enabled = False
@@ -64,7 +64,7 @@ def _find_holders() -> list[tuple[_Holder, int]]:
     return [(holder, number) for weak, number in holders.get() if (holder := weak()) is not None]
 
 
-Request: TypeAlias = tuple[_Holder, int]
+type Request = tuple[_Holder, int]
 """A holder, and the number of one of its acquires."""
 
 
@@ -177,7 +177,7 @@ def find_loans() -> Iterator[tuple[str, Owners]]:
         for owners, names in holder.loans.copy().items():
             try:
                 first, name = next(iter(names.items()))
-            except (StopIteration, RuntimeError):
+            except StopIteration, RuntimeError:
                 # The holder's thread is releasing the lease at this moment.
                 continue
             if first <= number:

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any
 from weakref import ref
 
 from fencelock import _native
@@ -32,9 +32,8 @@ from fencelock.errors import (
 if TYPE_CHECKING:
     from fencelock._api._base import ClientBase, LeaseBase, LockBase
 
-LeaseT = TypeVar("LeaseT", bound="LeaseBase")
 
-Wait: TypeAlias = Callable[[Callable[[], Any], Callable[..., Any]], Any]
+type Wait = Callable[[Callable[[], Any], Callable[..., Any]], Any]
 """Runs an engine operation to its end, given its blocking call and its `begin_` call."""
 
 finders: list[Callable[[], Iterable[Transaction]]] = []
@@ -310,7 +309,9 @@ def keep_members(held: HeldSet) -> HeldSet | None:
     raise NotHeldError(f"lock {name!r}: its set was released before; release once", lock=name)
 
 
-def lend(transactions: list[Transaction], lock: LockBase[LeaseT]) -> LeaseT | None:
+def lend[LeaseT: LeaseBase](
+    transactions: list[Transaction], lock: LockBase[LeaseT]
+) -> LeaseT | None:
     """Returns the kept lease that takes the place of an acquire of `lock`, if there is one.
 
     Raises:
@@ -352,7 +353,9 @@ def _cancel_loan(kept: LeaseBase, lender: Transaction | None) -> None:
     give_back([kept])
 
 
-def _begin_loan(lock: LockBase[LeaseT], kept: LeaseBase, lender: Transaction | None) -> LeaseT:
+def _begin_loan[LeaseT: LeaseBase](
+    lock: LockBase[LeaseT], kept: LeaseBase, lender: Transaction | None
+) -> LeaseT:
     if lender is not None and lender.creator is not None and lender.creator is _callers.find_own():
         # A session's creator is inside its transaction, whoever has done the work so far.
         lender.join()
@@ -365,7 +368,7 @@ def _begin_loan(lock: LockBase[LeaseT], kept: LeaseBase, lender: Transaction | N
     return lease
 
 
-async def wait_or_borrow(
+async def wait_or_borrow[LeaseT: LeaseBase](
     transactions: list[Transaction], lock: LockBase[LeaseT], wait: Callable[[], Awaitable[LeaseT]]
 ) -> tuple[LeaseT, bool]:
     """Awaits an acquire, unless another task of the caller's transaction passes its lease on.
@@ -393,7 +396,7 @@ async def wait_or_borrow(
 
 
 @contextmanager
-def lending(locks: Sequence[LockBase[LeaseT]]) -> Iterator[dict[int, LeaseT]]:
+def lending[LeaseT: LeaseBase](locks: Sequence[LockBase[LeaseT]]) -> Iterator[dict[int, LeaseT]]:
     """Lends the kept leases of a set, by their locks' positions. An error gives them back."""
     lent: dict[int, LeaseT] = {}
     transactions = find_open()

@@ -133,7 +133,6 @@ class Borrower:
         if self._task is None:
             return heir is self._record
         if heir is callers[0] and heir is not self._task:
-            # A task that the last holder has started is outside its transaction, unless `wait_for`
-            # has made that task to run the holder's own call.
-            return _awaits.is_in_wait_for(self._task, heir)
+            # A task that the last holder has started is outside its transaction.
+            return False
         return heir in _awaits.find_chain(self._task)

@@ -8,26 +8,24 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary, ref
+lazy import asyncio
 
 if TYPE_CHECKING:
-    from asyncio import AbstractEventLoop, TimerHandle
-
     from fencelock._process._leases import LockKey
 
-T = TypeVar("T")
 
 _RETRY_INTERVAL: Final = 0.25
 """The seconds between two tries to borrow. asyncio has no event for a task becoming awaited."""
 
-_Waits: TypeAlias = dict[ref[Callable[[], bool]], None]
+type _Waits = dict[ref[Callable[[], bool]], None]
 """For each wait, in order, the function that tries to borrow the lease for it.
 
 The references are weak, so that the abandoned task of a closed loop can be collected.
 """
 
-_waits: WeakKeyDictionary[AbstractEventLoop, dict[LockKey, _Waits]] = WeakKeyDictionary()
+_waits: WeakKeyDictionary[asyncio.AbstractEventLoop, dict[LockKey, _Waits]] = WeakKeyDictionary()
 """The waits in each event loop. Only a loop's own thread changes its part."""
 
 
@@ -46,7 +44,7 @@ def _offer_in_loop(by_lock: dict[LockKey, _Waits], key: LockKey) -> None:
             return
 
 
-async def wait_or_borrow(
+async def wait_or_borrow[T](
     key: LockKey,
     wait: Callable[[], Awaitable[T]],
     borrow: Callable[[], Any],
@@ -62,12 +60,10 @@ async def wait_or_borrow(
         give_back: Gets the borrowed lease if the wait has ended in another way meanwhile.
         is_kept: Whether a transaction keeps the lease, and so may offer it later.
     """
-    import asyncio
-
     loop = asyncio.get_running_loop()
     interruption = asyncio.timeout(None)
     borrowed: list[object] = []
-    retries: list[TimerHandle] = []
+    retries: list[asyncio.TimerHandle] = []
 
     def retry() -> None:
         retries.clear()

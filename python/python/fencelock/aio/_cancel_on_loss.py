@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any, TypeAlias, cast
+from typing import TYPE_CHECKING, Any, cast
 from weakref import ref
 
 from fencelock import _native
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from fencelock.aio._port import Receivers
     from fencelock.aio.lease import Lease
 
-Watched: TypeAlias = _native.Lease | HeldSet
+type Watched = _native.Lease | HeldSet
 
 
 def cancel_on_loss(task: Any, watched: Watched | None) -> CancelOnLoss:  # noqa: ANN401

@@ -1,7 +1,5 @@
 """Runs an asynchronous credentials function in one of the program's event loops."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress

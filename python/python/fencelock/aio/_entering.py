@@ -1,10 +1,8 @@
 """The return type of calls that work with both `await` and `async with`."""
 
-from __future__ import annotations
-
 from collections.abc import Coroutine, Generator
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, NoReturn, Protocol, Self, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn, Protocol, Self
 
 from fencelock._arguments import _hints
 
@@ -25,10 +23,7 @@ class AsyncContext(Protocol):
         """Exits the context."""
 
 
-ContextT = TypeVar("ContextT", bound=AsyncContext)
-
-
-class Entering(Coroutine[Any, Any, ContextT], Generic[ContextT]):
+class Entering[ContextT: AsyncContext](Coroutine[Any, Any, ContextT]):
     """Wraps a coroutine: `await` returns its result, and `async with` enters that result.
 
     It is a coroutine, so `asyncio.create_task` and similar functions take it.
@@ -42,7 +37,7 @@ class Entering(Coroutine[Any, Any, ContextT], Generic[ContextT]):
         self._result: ContextT | None = None
 
     if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
-        __enter__ = _hints.async_only("a call of fencelock.aio")
+        __exit__ = _hints.async_only("a call of fencelock.aio")
 
         def __getattr__(self, name: str) -> NoReturn:
             """Raises an error that points out the missing `await`.

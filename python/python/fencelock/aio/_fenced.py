@@ -1,7 +1,5 @@
 """The asynchronous `fenced`, for the asyncio clients of redis-py and valkey-py."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from fencelock._api._base import LeaseBase

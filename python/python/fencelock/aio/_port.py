@@ -5,26 +5,24 @@ refers to the port, so both are dropped with the loop. Leases that were granted 
 are then released.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import sys
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeAlias, cast
+from typing import Any, cast
 from weakref import ref
 
 from fencelock import _native
 from fencelock._process import _events, _forks
-from fencelock._process._completions import BeginOperation, CompletionQueue, Receiver, Ts
+from fencelock._process._completions import BeginOperation, CompletionQueue, Receiver
 from fencelock._scopes._held_sets import LossNotice
 from fencelock._scopes._tracking import trio_task
 from fencelock.aio import _proactor
 from fencelock.errors import UnsupportedError
 
-Future: TypeAlias = "asyncio.Future[Any]"
-Receivers: TypeAlias = dict[int, Receiver]
+type Future = asyncio.Future[Any]
+type Receivers = dict[int, Receiver]
 
 
 class UncancellableFuture(asyncio.Future[Any]):
@@ -233,7 +231,7 @@ def _cancel_operation(operation_id: int, operation: object, future: Future) -> N
             outcome.give_back()
 
 
-async def run_operation(
+async def run_operation[*Ts](
     begin: BeginOperation[*Ts], *args: *Ts, on_future: Callable[[Future], object] | None = None
 ) -> Any:  # noqa: ANN401
     """Runs an operation and returns its result. Cancelling leaves no waiter or lease behind.
@@ -266,7 +264,7 @@ async def run_operation(
         del port
 
 
-async def run_uncancellable(begin: BeginOperation[*Ts], *args: *Ts) -> None:
+async def run_uncancellable[*Ts](begin: BeginOperation[*Ts], *args: *Ts) -> None:
     """Runs an operation to completion, even if the task is cancelled.
 
     A cancelled scope of trio or anyio takes effect at the task's next wait.

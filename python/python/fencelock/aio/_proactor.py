@@ -5,8 +5,6 @@ its bytes may be consumed. The loop's own `sock_recv` would need a task, which p
 and cancel.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import weakref

@@ -3,8 +3,6 @@
 Only a program that runs in trio imports this module.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Awaitable, Callable, Generator
 from contextvars import Context

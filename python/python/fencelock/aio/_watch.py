@@ -1,7 +1,5 @@
 """Follows the leader of an election in an event loop."""
 
-from __future__ import annotations
-
 import threading
 from typing import Self
 

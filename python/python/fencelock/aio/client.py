@@ -1,8 +1,7 @@
 """The asynchronous `Client`, and `connect`, which creates it."""
 
-from __future__ import annotations
-
 import builtins
+import inspect
 from collections.abc import Callable, Coroutine, Generator, Iterable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Never, overload
@@ -25,9 +24,9 @@ from fencelock._arguments._options import (
     to_seconds,
 )
 from fencelock._arguments._templates import LockName
-from fencelock._every import NO_JOB, AsyncDecorator, async_decorator, passes_as_async, periodic_lock
+from fencelock._every import NO_JOB, AsyncDecorator, async_decorator, periodic_lock
 from fencelock._inspection import Inspection, to_inspection
-from fencelock._locked import P, R, locked_async
+from fencelock._locked import locked_async
 from fencelock._process._credentials import CredentialsFunction, RunCoroutine
 from fencelock._redis._clients import RedisClient
 from fencelock._redis._connecting import check_keys, check_lazily
@@ -275,7 +274,7 @@ class Client(ClientBase):
         lock._initialize(self, name, options, on_lost)
         return lock
 
-    def locked(
+    def locked[**P, R](
         self,
         name: LockName,
         *,
@@ -437,7 +436,9 @@ class Client(ClientBase):
         until_commit: bool = ...,
     ) -> AsyncDecorator: ...
 
-    @passes_as_async
+    # Without the mark, a scheduler that is given this method calls it in a thread, and never runs
+    # the job.
+    @inspect.markcoroutinefunction
     def every(
         self,
         name: LockName,
@@ -581,7 +582,7 @@ class Client(ClientBase):
         await self.close()
 
     if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
-        __enter__ = _hints.async_only("fencelock.aio.Client")
+        __exit__ = _hints.async_only("fencelock.aio.Client")
 
     def __await__(self) -> Generator[Any, Any, Client]:
         """Returns the client itself, so `await connect(...)` also works with `lazy=True`."""

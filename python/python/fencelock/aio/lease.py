@@ -179,7 +179,7 @@ class Lease(LeaseBase):
         self._cancellers.append(cancel_on_loss(task, watched))
 
     if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
-        __enter__ = _hints.async_only("fencelock.aio.Lease")
+        __exit__ = _hints.async_only("fencelock.aio.Lease")
 
     async def __aenter__(self) -> Lease:
         """Returns the lease itself, if it is held.

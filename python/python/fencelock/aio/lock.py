@@ -13,9 +13,6 @@ from typing import (
     Final,
     Literal,
     Never,
-    ParamSpec,
-    TypeAlias,
-    TypeVar,
     get_args,
 )
 
@@ -44,11 +41,9 @@ from fencelock.errors import InvalidArgumentError
 if TYPE_CHECKING:
     from fencelock import _native
 
-P = ParamSpec("P")
-R = TypeVar("R")
 
-OnLoss: TypeAlias = Literal["cancel", "event"]
-_ON_LOSS_VALUES: Final = get_args(OnLoss)
+type OnLoss = Literal["cancel", "event"]
+_ON_LOSS_VALUES: Final = get_args(OnLoss.__value__)
 
 
 def check_on_loss(on_loss: OnLoss, name: str) -> OnLoss:
@@ -159,7 +154,7 @@ class Lock(LockBase[Lease]):
         return Entering(self._acquire(limit, None))
 
     async def _acquire_for(self, request: _holds.Request, limit: float | None) -> Lease:
-        """Acquires for the caller of `acquire`, also in a task that `wait_for` or `gather` made."""
+        """Acquires for the caller of `acquire`, also in a task, such as one that `gather` made."""
         lease = await self._acquire(limit, None)
         if lease._hold is not None:
             lease._hold.pass_to(request)
@@ -221,7 +216,7 @@ class Lock(LockBase[Lease]):
         return lease
 
     if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
-        __enter__ = _hints.async_only("fencelock.aio.Lock")
+        __exit__ = _hints.async_only("fencelock.aio.Lock")
 
     async def __aenter__(self) -> Lease:
         """Acquires the lock, and waits as `acquire()` without a timeout does.
@@ -254,7 +249,7 @@ class Lock(LockBase[Lease]):
         self._entries.remove(entry)
         return entry[1].__aexit__(exc_type, exc, traceback)
 
-    def __call__(
+    def __call__[**P, R](
         self, function: Callable[P, Coroutine[Any, Any, R]]
     ) -> Callable[P, Coroutine[Any, Any, R]]:
         """Decorates a coroutine function: each call holds the lock, as in an `async with`.

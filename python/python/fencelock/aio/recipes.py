@@ -320,7 +320,7 @@ class Election:
         return Watch(self._client, self._lock.name)
 
 
-Job = Callable[[], object] | Callable[[Lease], object]
+type Job = Callable[[], object] | Callable[[Lease], object]
 """The job of `once` or `every`: a plain or async function that takes the lease, or no argument."""
 
 

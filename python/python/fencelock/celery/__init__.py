@@ -4,8 +4,6 @@
 celery-singleton and celery-once.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import importlib
@@ -14,7 +12,7 @@ import os
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from contextvars import ContextVar
-from typing import Any, Literal, NoReturn, Self, TypeAlias
+from typing import Any, Literal, NoReturn, Self
 
 import celery
 from celery.exceptions import Ignore, Retry
@@ -51,7 +49,7 @@ from fencelock.lock import Lock
 
 __all__ = ["LockedTask"]
 
-WhenLocked: TypeAlias = Literal["skip", "retry", "wait"]
+type WhenLocked = Literal["skip", "retry", "wait"]
 
 _leases: ContextVar[tuple[tuple[LockedTask, Lease], ...]] = ContextVar("fencelock", default=())
 """The running tasks and their leases, innermost first. A task object can't store its lease, as all

@@ -8,11 +8,9 @@ a header while it is queued again. A run that finds a note records its success b
 the lock. Both records are done markers of `once`. A task without copies stores nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 from fencelock._process import _events
 from fencelock.client import Client
@@ -29,7 +27,7 @@ _KEEP: Final = 24 * 3600
 _TIMEOUT: Final = 5
 """How many seconds to wait for another copy that writes the same record."""
 
-_Record: TypeAlias = Literal["copied", "succeeded"]
+type _Record = Literal["copied", "succeeded"]
 
 
 class Copies:

@@ -1,7 +1,5 @@
 """Tells a task's runs apart: by their arguments, and by the label of their lease."""
 
-from __future__ import annotations
-
 import hashlib
 import pickle
 import re
@@ -60,7 +58,7 @@ class Run(NamedTuple):
         """Describes the run of the task with this name, for Celery's request."""
         try:
             data = arguments_text(arguments).encode()
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             data = _bytes_without_json(request, arguments)
         call = hashlib.sha256(f"{name}\n".encode() + data).hexdigest()[:16]
         task_id = str(request.id or "").encode()[:_MAX_ID_BYTES].decode(errors="ignore")
@@ -94,6 +92,6 @@ def _bytes_without_json(request: Any, arguments: Mapping[str, object]) -> bytes:
     if not (request.called_directly or request.is_eager):
         try:
             return pickle.dumps(dict(arguments))
-        except (pickle.PicklingError, AttributeError, TypeError):
+        except pickle.PicklingError, AttributeError, TypeError:
             pass
     return uuid.uuid4().bytes

@@ -1,7 +1,5 @@
 """The base of the celery-once and celery-singleton tasks, which deduplicate queued tasks."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 

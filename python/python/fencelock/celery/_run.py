@@ -5,19 +5,17 @@ lock. And `autoretry_for` wraps only `run`, so the lock's errors have to come ou
 call of `run`, outside any `__call__`, takes no lock.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
-Body: TypeAlias = Callable[..., object]
-RunLocked: TypeAlias = Callable[[Body, Sequence[object], Mapping[str, Any]], object]
+type Body = Callable[..., object]
+type RunLocked = Callable[[Body, Sequence[object], Mapping[str, Any]], object]
 
-_Step: TypeAlias = Literal["lock", "locking", "run"] | Exception
+type _Step = Literal["lock", "locking", "run"] | Exception
 """What a call of `run` has to do: take the lock, which it may be doing already, run, or raise."""
 
 

@@ -1,7 +1,5 @@
 """celery-once with a lease: `from fencelock.celery.once import QueueOnce`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import celery_once

@@ -1,7 +1,5 @@
 """celery-singleton with a lease: `from fencelock.celery.singleton import Singleton`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import celery_singleton

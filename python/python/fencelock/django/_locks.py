@@ -1,14 +1,10 @@
 """Converts a cache's own lock to a drop-in, so that the server and the key stay the cache's."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from fencelock._drop_in.base import DropInBase
-
-LockT = TypeVar("LockT", bound=DropInBase[Any])
 
 _OPTIONS: Final = (
     "timeout",
@@ -28,7 +24,9 @@ def drop_in_options(settings: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def to_drop_in(lock: Any, kind: type[LockT], settings: Mapping[str, Any]) -> LockT:
+def to_drop_in[LockT: DropInBase[Any]](
+    lock: Any, kind: type[LockT], settings: Mapping[str, Any]
+) -> LockT:
     """Returns a lock of class `kind` with the client, name and options of `lock`.
 
     A lock of a custom class is returned unchanged, as its methods must still run.

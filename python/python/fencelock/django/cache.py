@@ -1,7 +1,5 @@
 """Django's own cache on Redis, with the `lock` that django-redis has."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from django.core.cache.backends import redis

@@ -1,7 +1,5 @@
 """The clients of django-redis, whose `lock` returns a `fencelock.redis.Lock`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from django_redis import client

@@ -1,7 +1,5 @@
 """The clients of django-valkey, whose `lock` returns a `fencelock.valkey.Lock`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from django_valkey import client

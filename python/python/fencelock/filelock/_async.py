@@ -1,7 +1,5 @@
 """`AsyncFileLock`, for asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools
@@ -9,16 +7,13 @@ import os
 import threading
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Executor
-from typing import Any, NoReturn, ParamSpec, Self, TypeVar, cast
+from typing import Any, NoReturn, Self, cast
 
 from fencelock.aio import Client, Lease, Lock
 from fencelock.errors import AcquireTimeoutError, FencelockError
 from fencelock.filelock import _holds
 from fencelock.filelock._base import UNSET, BaseFileLock, register_with_filelock
 from fencelock.filelock._waits import Deadline
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 
 class AsyncAcquireReturnProxy:
@@ -149,7 +144,9 @@ class AsyncFileLock(BaseFileLock):
 
     __exit__ = __enter__
 
-    def __call__(self, function: Callable[P, Awaitable[R]]) -> Callable[P, Coroutine[Any, Any, R]]:
+    def __call__[**P, R](
+        self, function: Callable[P, Awaitable[R]]
+    ) -> Callable[P, Coroutine[Any, Any, R]]:
         """Decorates a coroutine function: each call holds the lock."""
 
         @functools.wraps(function)

@@ -1,7 +1,5 @@
 """The common part of `FileLock` and `AsyncFileLock`: everything except waiting."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os

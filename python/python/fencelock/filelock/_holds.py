@@ -1,13 +1,11 @@
 """The lock files that this process holds, and the store that provides their leases."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import logging
 import os
 import threading
-from typing import Any, TypeVar
+from typing import Any
 
 from fencelock import _native
 from fencelock._api import _servers
@@ -17,9 +15,6 @@ from fencelock._redis._clients import Server
 from fencelock._scopes._tracking import CallerId
 from fencelock.errors import FencelockError
 from fencelock.filelock import _system
-
-ClientT = TypeVar("ClientT", bound=ClientBase)
-LockT = TypeVar("LockT", bound=LockBase[Any])
 
 held: dict[str, Hold] = {}
 """The holds of this process, by their paths."""
@@ -34,12 +29,12 @@ def _store_url() -> str:
     return url if url.startswith(("file:", "memory:")) else "file:"
 
 
-def default_client(kind: type[ClientT]) -> ClientT:
+def default_client[ClientT: ClientBase](kind: type[ClientT]) -> ClientT:
     """Returns the shared client of the default store."""
     return _servers.shared_client(kind, Server(_store_url()))
 
 
-def as_drop_in(lock: LockT, *, retries: bool) -> LockT:
+def as_drop_in[LockT: LockBase[Any]](lock: LockT, *, retries: bool) -> LockT:
     """Configures a new lock for a drop-in. Without `retries`, an outage fails it at once."""
     lock._native = lock._native.for_drop_in(None, None, None if retries else 0, None)
     return lock

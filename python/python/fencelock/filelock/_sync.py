@@ -1,14 +1,12 @@
 """`FileLock`, for threads."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import threading
 import time
 import warnings
 from collections.abc import Callable
-from typing import Generic, Self, TypeVar, cast
+from typing import Self, cast
 
 from fencelock._scopes._tracking import CallerId, current_caller
 from fencelock.client import Client
@@ -19,10 +17,8 @@ from fencelock.filelock._waits import Deadline
 from fencelock.lease import Lease
 from fencelock.lock import Lock
 
-LockT = TypeVar("LockT", bound="FileLock")
 
-
-class AcquireReturnProxy(Generic[LockT]):
+class AcquireReturnProxy[LockT: FileLock]:
     """The result of `acquire`. A `with` releases the lock at its end, and does not acquire it."""
 
     def __init__(self, lock: LockT) -> None:

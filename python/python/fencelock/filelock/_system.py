@@ -1,7 +1,5 @@
 """The operating system's file lock, as filelock takes it: `flock`, or byte 0 on Windows."""
 
-from __future__ import annotations
-
 import builtins
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """The timeout of a `FileLock` acquire: its validation, its deadline and its error."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import threading

@@ -1,9 +1,12 @@
-"""Programs in the style of Python 3.14, which evaluates annotations only when they are read."""
+"""Python evaluates annotations only when they are read, so they may name what does not exist."""
 
 import asyncio
 import functools
+import importlib
 import inspect
-from annotationlib import ForwardRef
+import pkgutil
+from annotationlib import ForwardRef, get_annotations
+from types import FunctionType
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -89,3 +92,26 @@ def test_a_celery_task_may_name_types_that_are_not_imported(url: str) -> None:
         return self.lease.name
 
     assert pay.apply((17, 5)).get() == "invoice-17"
+
+
+@pytest.mark.ci
+@pytest.mark.unix("Celery does not support Windows")
+def test_the_packages_own_annotations_can_be_read() -> None:
+    """Mocks and frameworks read them, and would fail at a name that only type checkers import.
+
+    A module with such names, or with a slot that hides a module, needs
+    `from __future__ import annotations`.
+    """
+
+    def read(owner: object, module: str) -> None:
+        get_annotations(owner)
+        for member in list(getattr(owner, "__dict__", {}).values()):
+            # `isinstance` would load Django's lazy settings.
+            kind = type(member)
+            if kind in (property, classmethod, staticmethod):
+                read(member.fget if kind is property else member.__func__, module)
+            elif issubclass(kind, type | FunctionType) and member.__module__ == module:
+                read(member, module)
+
+    for found in pkgutil.walk_packages(fencelock.__path__, "fencelock."):
+        read(importlib.import_module(found.name), found.name)
