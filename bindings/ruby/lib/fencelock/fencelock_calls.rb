@@ -45,13 +45,13 @@ UNIFFI_CALLBACK_UNEXPECTED_ERROR = 2
 
 # Call a method on a callback interface object, catching and reporting errors
 # to Rust via the call_status.
-# If error_type is provided, known errors of that type are reported as UNIFFI_CALLBACK_ERROR;
+# If error_class is provided, known errors of that type are reported as UNIFFI_CALLBACK_ERROR;
 # all other errors are reported as UNIFFI_CALLBACK_UNEXPECTED_ERROR.
-def self.uniffi_trait_interface_call(call_status, make_call, write_return_value, error_type = nil, lower_error = nil)
+def self.uniffi_trait_interface_call(call_status, make_call, write_return_value, error_class = nil, lower_error = nil)
   begin
     write_return_value.call make_call.call
   rescue StandardError => e
-    buf = if !error_type.nil? && uniffi_is_error_type?(e, error_type)
+    buf = if !error_class.nil? && uniffi_is_error_type?(e, error_class)
       call_status[:code] = UNIFFI_CALLBACK_ERROR
       lower_error.call e
     else
@@ -69,15 +69,17 @@ end
 # Check if an exception is a variant of the given error type.
 # Error types in Ruby are either modules (non-flat enums) or classes (flat enums),
 # with variant classes as constant within them.
-def self.uniffi_is_error_type?(e, error_type)
-  # Object-as-error: error_type is a class itself (e.g. MyError < StandardError)
-  if error_type.is_a?(Class) && e.is_a?(error_type)
+# error_class should be the Ruby Class or Module constant (e.g. MyError
+# for local errors, ::OtherModule::SomeError for external errors).
+def self.uniffi_is_error_type?(e, error_class)
+  # Object-as-error: error_class is a class itself (e.g. MyError < StandardError)
+  if error_class.is_a?(Class) && e.is_a?(error_class)
     return true
   end
 
-  # Enum error: error_type is a module with class constants for each variant
-  error_type.constants.any? do |c|
-    klass = error_type.const_get c
+  # Enum error: error_class is a module with class constants for each variant
+  error_class.constants.any? do |c|
+    klass = error_class.const_get c
     klass.is_a?(Class) && e.is_a?(klass)
   end
 end
@@ -241,14 +243,14 @@ private_constant :UniffiHandleMap
 
   def self.alloc_from_TypeClientSettings(v)
     RustBuffer.allocWithBuilder do |builder|
-      builder.write_TypeClientSettings(v)
+      ::FencelockCalls::RustBufferBuilderMixin.write_TypeClientSettings(builder, v)
       return builder.finalize
     end
   end
 
   def consume_into_TypeClientSettings
     consumeWithStream do |stream|
-      return stream.read_TypeClientSettings
+      return ::FencelockCalls::RustBufferStreamMixin.read_TypeClientSettings(stream)
     end
   end
 
@@ -267,14 +269,14 @@ private_constant :UniffiHandleMap
 
   def self.alloc_from_TypeErrorDetails(v)
     RustBuffer.allocWithBuilder do |builder|
-      builder.write_TypeErrorDetails(v)
+      ::FencelockCalls::RustBufferBuilderMixin.write_TypeErrorDetails(builder, v)
       return builder.finalize
     end
   end
 
   def consume_into_TypeErrorDetails
     consumeWithStream do |stream|
-      return stream.read_TypeErrorDetails
+      return ::FencelockCalls::RustBufferStreamMixin.read_TypeErrorDetails(stream)
     end
   end
 
@@ -292,14 +294,14 @@ private_constant :UniffiHandleMap
 
   def self.alloc_from_TypeHolderDetails(v)
     RustBuffer.allocWithBuilder do |builder|
-      builder.write_TypeHolderDetails(v)
+      ::FencelockCalls::RustBufferBuilderMixin.write_TypeHolderDetails(builder, v)
       return builder.finalize
     end
   end
 
   def consume_into_TypeHolderDetails
     consumeWithStream do |stream|
-      return stream.read_TypeHolderDetails
+      return ::FencelockCalls::RustBufferStreamMixin.read_TypeHolderDetails(stream)
     end
   end
 
@@ -313,14 +315,14 @@ private_constant :UniffiHandleMap
 
   def self.alloc_from_TypeInspected(v)
     RustBuffer.allocWithBuilder do |builder|
-      builder.write_TypeInspected(v)
+      ::FencelockCalls::RustBufferBuilderMixin.write_TypeInspected(builder, v)
       return builder.finalize
     end
   end
 
   def consume_into_TypeInspected
     consumeWithStream do |stream|
-      return stream.read_TypeInspected
+      return ::FencelockCalls::RustBufferStreamMixin.read_TypeInspected(stream)
     end
   end
 
@@ -336,14 +338,14 @@ private_constant :UniffiHandleMap
 
   def self.alloc_from_TypeInstrumentDetails(v)
     RustBuffer.allocWithBuilder do |builder|
-      builder.write_TypeInstrumentDetails(v)
+      ::FencelockCalls::RustBufferBuilderMixin.write_TypeInstrumentDetails(builder, v)
       return builder.finalize
     end
   end
 
   def consume_into_TypeInstrumentDetails
     consumeWithStream do |stream|
-      return stream.read_TypeInstrumentDetails
+      return ::FencelockCalls::RustBufferStreamMixin.read_TypeInstrumentDetails(stream)
     end
   end
 
@@ -368,14 +370,14 @@ private_constant :UniffiHandleMap
 
   def self.alloc_from_TypeLockOptions(v)
     RustBuffer.allocWithBuilder do |builder|
-      builder.write_TypeLockOptions(v)
+      ::FencelockCalls::RustBufferBuilderMixin.write_TypeLockOptions(builder, v)
       return builder.finalize
     end
   end
 
   def consume_into_TypeLockOptions
     consumeWithStream do |stream|
-      return stream.read_TypeLockOptions
+      return ::FencelockCalls::RustBufferStreamMixin.read_TypeLockOptions(stream)
     end
   end
 
@@ -389,14 +391,14 @@ private_constant :UniffiHandleMap
 
   def self.alloc_from_TypeSeriesDetails(v)
     RustBuffer.allocWithBuilder do |builder|
-      builder.write_TypeSeriesDetails(v)
+      ::FencelockCalls::RustBufferBuilderMixin.write_TypeSeriesDetails(builder, v)
       return builder.finalize
     end
   end
 
   def consume_into_TypeSeriesDetails
     consumeWithStream do |stream|
-      return stream.read_TypeSeriesDetails
+      return ::FencelockCalls::RustBufferStreamMixin.read_TypeSeriesDetails(stream)
     end
   end
 
@@ -409,32 +411,38 @@ private_constant :UniffiHandleMap
 
   def self.alloc_from_TypeTransactionAcquire(v)
     RustBuffer.allocWithBuilder do |builder|
-      builder.write_TypeTransactionAcquire(v)
+      ::FencelockCalls::RustBufferBuilderMixin.write_TypeTransactionAcquire(builder, v)
       return builder.finalize
     end
   end
 
   def consume_into_TypeTransactionAcquire
     consumeWithStream do |stream|
-      return stream.read_TypeTransactionAcquire
+      return ::FencelockCalls::RustBufferStreamMixin.read_TypeTransactionAcquire(stream)
     end
   end
 
-  # Error enum - generate alloc_from for callback error serialization
+  # The Enum type CallFailed.
+
+  def self.check_lower_TypeCallFailed(v)
+    if v.failed?
+        RustBuffer.check_lower_TypeErrorDetails(v.details)
+      return
+    end
+  end
+
   def self.alloc_from_TypeCallFailed(v)
     RustBuffer.allocWithBuilder do |builder|
-      builder.write_TypeCallFailed(v)
+      ::FencelockCalls::RustBufferBuilderMixin.write_TypeCallFailed(builder, v)
       return builder.finalize
     end
   end
 
-  # Enum used as error - generate consume_into_ for use as a return value
   def consume_into_TypeCallFailed
     consumeWithStream do |stream|
-      return stream.read_TypeCallFailed
+      return ::FencelockCalls::RustBufferStreamMixin.read_TypeCallFailed(stream)
     end
   end
-
 
   # The Optional<T> type for i32.
 
@@ -446,14 +454,14 @@ private_constant :UniffiHandleMap
 
   def self.alloc_from_Optionali32(v)
     RustBuffer.allocWithBuilder do |builder|
-      builder.write_Optionali32(v)
+      ::FencelockCalls::RustBufferBuilderMixin.write_Optionali32(builder, v)
       return builder.finalize()
     end
   end
 
   def consume_into_Optionali32
     consumeWithStream do |stream|
-      return stream.read_Optionali32
+      return ::FencelockCalls::RustBufferStreamMixin.read_Optionali32(stream)
     end
   end
 
@@ -467,14 +475,14 @@ private_constant :UniffiHandleMap
 
   def self.alloc_from_Optionali64(v)
     RustBuffer.allocWithBuilder do |builder|
-      builder.write_Optionali64(v)
+      ::FencelockCalls::RustBufferBuilderMixin.write_Optionali64(builder, v)
       return builder.finalize()
     end
   end
 
   def consume_into_Optionali64
     consumeWithStream do |stream|
-      return stream.read_Optionali64
+      return ::FencelockCalls::RustBufferStreamMixin.read_Optionali64(stream)
     end
   end
 
@@ -488,14 +496,14 @@ private_constant :UniffiHandleMap
 
   def self.alloc_from_Optionalstring(v)
     RustBuffer.allocWithBuilder do |builder|
-      builder.write_Optionalstring(v)
+      ::FencelockCalls::RustBufferBuilderMixin.write_Optionalstring(builder, v)
       return builder.finalize()
     end
   end
 
   def consume_into_Optionalstring
     consumeWithStream do |stream|
-      return stream.read_Optionalstring
+      return ::FencelockCalls::RustBufferStreamMixin.read_Optionalstring(stream)
     end
   end
 
@@ -509,14 +517,14 @@ private_constant :UniffiHandleMap
 
   def self.alloc_from_OptionalTypeHolderDetails(v)
     RustBuffer.allocWithBuilder do |builder|
-      builder.write_OptionalTypeHolderDetails(v)
+      ::FencelockCalls::RustBufferBuilderMixin.write_OptionalTypeHolderDetails(builder, v)
       return builder.finalize()
     end
   end
 
   def consume_into_OptionalTypeHolderDetails
     consumeWithStream do |stream|
-      return stream.read_OptionalTypeHolderDetails
+      return ::FencelockCalls::RustBufferStreamMixin.read_OptionalTypeHolderDetails(stream)
     end
   end
 
@@ -530,14 +538,14 @@ private_constant :UniffiHandleMap
 
   def self.alloc_from_Sequencei64(v)
     RustBuffer.allocWithBuilder do |builder|
-      builder.write_Sequencei64(v)
+      ::FencelockCalls::RustBufferBuilderMixin.write_Sequencei64(builder, v)
       return builder.finalize()
     end
   end
 
   def consume_into_Sequencei64
     consumeWithStream do |stream|
-      return stream.read_Sequencei64
+      return ::FencelockCalls::RustBufferStreamMixin.read_Sequencei64(stream)
     end
   end
 
@@ -551,14 +559,14 @@ private_constant :UniffiHandleMap
 
   def self.alloc_from_Sequencef64(v)
     RustBuffer.allocWithBuilder do |builder|
-      builder.write_Sequencef64(v)
+      ::FencelockCalls::RustBufferBuilderMixin.write_Sequencef64(builder, v)
       return builder.finalize()
     end
   end
 
   def consume_into_Sequencef64
     consumeWithStream do |stream|
-      return stream.read_Sequencef64
+      return ::FencelockCalls::RustBufferStreamMixin.read_Sequencef64(stream)
     end
   end
 
@@ -572,14 +580,14 @@ private_constant :UniffiHandleMap
 
   def self.alloc_from_SequenceTypeHolderDetails(v)
     RustBuffer.allocWithBuilder do |builder|
-      builder.write_SequenceTypeHolderDetails(v)
+      ::FencelockCalls::RustBufferBuilderMixin.write_SequenceTypeHolderDetails(builder, v)
       return builder.finalize()
     end
   end
 
   def consume_into_SequenceTypeHolderDetails
     consumeWithStream do |stream|
-      return stream.read_SequenceTypeHolderDetails
+      return ::FencelockCalls::RustBufferStreamMixin.read_SequenceTypeHolderDetails(stream)
     end
   end
 
@@ -593,14 +601,14 @@ private_constant :UniffiHandleMap
 
   def self.alloc_from_SequenceTypeInspected(v)
     RustBuffer.allocWithBuilder do |builder|
-      builder.write_SequenceTypeInspected(v)
+      ::FencelockCalls::RustBufferBuilderMixin.write_SequenceTypeInspected(builder, v)
       return builder.finalize()
     end
   end
 
   def consume_into_SequenceTypeInspected
     consumeWithStream do |stream|
-      return stream.read_SequenceTypeInspected
+      return ::FencelockCalls::RustBufferStreamMixin.read_SequenceTypeInspected(stream)
     end
   end
 
@@ -614,14 +622,14 @@ private_constant :UniffiHandleMap
 
   def self.alloc_from_SequenceTypeInstrumentDetails(v)
     RustBuffer.allocWithBuilder do |builder|
-      builder.write_SequenceTypeInstrumentDetails(v)
+      ::FencelockCalls::RustBufferBuilderMixin.write_SequenceTypeInstrumentDetails(builder, v)
       return builder.finalize()
     end
   end
 
   def consume_into_SequenceTypeInstrumentDetails
     consumeWithStream do |stream|
-      return stream.read_SequenceTypeInstrumentDetails
+      return ::FencelockCalls::RustBufferStreamMixin.read_SequenceTypeInstrumentDetails(stream)
     end
   end
 
@@ -635,14 +643,14 @@ private_constant :UniffiHandleMap
 
   def self.alloc_from_SequenceTypeSeriesDetails(v)
     RustBuffer.allocWithBuilder do |builder|
-      builder.write_SequenceTypeSeriesDetails(v)
+      ::FencelockCalls::RustBufferBuilderMixin.write_SequenceTypeSeriesDetails(builder, v)
       return builder.finalize()
     end
   end
 
   def consume_into_SequenceTypeSeriesDetails
     consumeWithStream do |stream|
-      return stream.read_SequenceTypeSeriesDetails
+      return ::FencelockCalls::RustBufferStreamMixin.read_SequenceTypeSeriesDetails(stream)
     end
   end
 
@@ -658,14 +666,14 @@ private_constant :UniffiHandleMap
 
   def self.alloc_from_MapStringString(v)
     RustBuffer.allocWithBuilder do |builder|
-      builder.write_MapStringString(v)
+      ::FencelockCalls::RustBufferBuilderMixin.write_MapStringString(builder, v)
       return builder.finalize
     end
   end
 
   def consume_into_MapStringString
     consumeWithStream do |stream|
-      return stream.read_MapStringString
+      return ::FencelockCalls::RustBufferStreamMixin.read_MapStringString(stream)
     end
   end
 end
@@ -690,10 +698,356 @@ module UniFFILib
 end
 
 private_constant :UniFFILib
+  # Mixin containing type-specific read methods as module functions.
+# Call sites name this module explicitly (e.g.
+# `::ThisNs::RustBufferStreamMixin.read_TypeFoo(stream)`) so two crates
+# that both define `Foo` do not flatten `read_TypeFoo` onto one receiver.
+# The `stream` argument is always the *local* crate's RustBufferStream so
+# unpack_from / read route through that crate's buffer.
+#
+# Nested types from further crates are reached by lexical calls in this
+# mixin's generated bodies, not by `include`. Do not use `module_function`.
+# InternalError in these methods is this crate's class.
+module RustBufferStreamMixin
+  def self.read_i32(stream)
+    stream.unpack_from 4, 'l>'
+  end
+
+  def self.read_i64(stream)
+    stream.unpack_from 8, 'q>'
+  end
+
+  def self.read_f64(stream)
+    stream.unpack_from 8, 'G'
+  end
+
+  def self.read_bool(stream)
+    v = stream.unpack_from 1, 'c'
+
+    return false if v == 0
+    return true if v == 1
+
+    raise InternalError, 'Unexpected byte for Boolean type'
+  end
+
+  def self.read_string(stream)
+    size = stream.unpack_from 4, 'l>'
+
+    raise InternalError, 'Unexpected negative string length' if size.negative?
+
+    stream.read(size).force_encoding(Encoding::UTF_8)
+  end
+
+  # The Record type ClientSettings.
+
+  def self.read_TypeClientSettings(stream)
+    ClientSettings.new(
+      prefix: ::FencelockCalls::RustBufferStreamMixin.read_Optionalstring(stream),
+      connect_timeout: ::FencelockCalls::RustBufferStreamMixin.read_Optionali64(stream),
+      response_timeout: ::FencelockCalls::RustBufferStreamMixin.read_Optionali64(stream),
+      lazy: ::FencelockCalls::RustBufferStreamMixin.read_bool(stream),
+      tls_ca: ::FencelockCalls::RustBufferStreamMixin.read_Optionalstring(stream),
+      tls_cert: ::FencelockCalls::RustBufferStreamMixin.read_Optionalstring(stream),
+      tls_key: ::FencelockCalls::RustBufferStreamMixin.read_Optionalstring(stream),
+      tls_server_name: ::FencelockCalls::RustBufferStreamMixin.read_Optionalstring(stream),
+      tls_min_version: ::FencelockCalls::RustBufferStreamMixin.read_Optionalstring(stream),
+      danger_accept_invalid_certs: ::FencelockCalls::RustBufferStreamMixin.read_bool(stream),
+      base_options: ::FencelockCalls::RustBufferStreamMixin.read_Optionali64(stream),
+      tls_ca_file: ::FencelockCalls::RustBufferStreamMixin.read_Optionalstring(stream),
+      tls_cert_file: ::FencelockCalls::RustBufferStreamMixin.read_Optionalstring(stream),
+      tls_key_file: ::FencelockCalls::RustBufferStreamMixin.read_Optionalstring(stream),
+      credential_source: ::FencelockCalls::RustBufferStreamMixin.read_Optionali64(stream),
+      recovery_pause: ::FencelockCalls::RustBufferStreamMixin.read_Optionali64(stream),
+      danger_accept_unsafe_server: ::FencelockCalls::RustBufferStreamMixin.read_bool(stream)
+    )
+  end
+
+  # The Record type ErrorDetails.
+
+  def self.read_TypeErrorDetails(stream)
+    ErrorDetails.new(
+      code: ::FencelockCalls::RustBufferStreamMixin.read_i32(stream),
+      reason: ::FencelockCalls::RustBufferStreamMixin.read_string(stream),
+      lock: ::FencelockCalls::RustBufferStreamMixin.read_Optionalstring(stream),
+      loss: ::FencelockCalls::RustBufferStreamMixin.read_i32(stream),
+      retryable: ::FencelockCalls::RustBufferStreamMixin.read_bool(stream),
+      ambiguous: ::FencelockCalls::RustBufferStreamMixin.read_bool(stream),
+      holder: ::FencelockCalls::RustBufferStreamMixin.read_OptionalTypeHolderDetails(stream),
+      server_full: ::FencelockCalls::RustBufferStreamMixin.read_bool(stream)
+    )
+  end
+
+  # The Record type HolderDetails.
+
+  def self.read_TypeHolderDetails(stream)
+    HolderDetails.new(
+      id: ::FencelockCalls::RustBufferStreamMixin.read_string(stream),
+      label: ::FencelockCalls::RustBufferStreamMixin.read_string(stream),
+      fence: ::FencelockCalls::RustBufferStreamMixin.read_Optionali64(stream),
+      ttl: ::FencelockCalls::RustBufferStreamMixin.read_Optionali64(stream),
+      remaining: ::FencelockCalls::RustBufferStreamMixin.read_Optionali64(stream),
+      foreign: ::FencelockCalls::RustBufferStreamMixin.read_bool(stream),
+      slot: ::FencelockCalls::RustBufferStreamMixin.read_i32(stream)
+    )
+  end
+
+  # The Record type Inspected.
+
+  def self.read_TypeInspected(stream)
+    Inspected.new(
+      name: ::FencelockCalls::RustBufferStreamMixin.read_string(stream),
+      holders: ::FencelockCalls::RustBufferStreamMixin.read_SequenceTypeHolderDetails(stream),
+      waiters: ::FencelockCalls::RustBufferStreamMixin.read_i64(stream)
+    )
+  end
+
+  # The Record type InstrumentDetails.
+
+  def self.read_TypeInstrumentDetails(stream)
+    InstrumentDetails.new(
+      name: ::FencelockCalls::RustBufferStreamMixin.read_string(stream),
+      kind: ::FencelockCalls::RustBufferStreamMixin.read_string(stream),
+      unit: ::FencelockCalls::RustBufferStreamMixin.read_string(stream),
+      description: ::FencelockCalls::RustBufferStreamMixin.read_string(stream),
+      buckets: ::FencelockCalls::RustBufferStreamMixin.read_Sequencef64(stream)
+    )
+  end
+
+  # The Record type LockOptions.
+
+  def self.read_TypeLockOptions(stream)
+    LockOptions.new(
+      ttl: ::FencelockCalls::RustBufferStreamMixin.read_Optionali64(stream),
+      renew: ::FencelockCalls::RustBufferStreamMixin.read_bool(stream),
+      max_hold: ::FencelockCalls::RustBufferStreamMixin.read_Optionali64(stream),
+      min_replicas: ::FencelockCalls::RustBufferStreamMixin.read_Optionali32(stream),
+      shared: ::FencelockCalls::RustBufferStreamMixin.read_bool(stream),
+      slots: ::FencelockCalls::RustBufferStreamMixin.read_Optionali32(stream),
+      linger: ::FencelockCalls::RustBufferStreamMixin.read_Optionali64(stream),
+      label: ::FencelockCalls::RustBufferStreamMixin.read_string(stream),
+      confirm_release: ::FencelockCalls::RustBufferStreamMixin.read_bool(stream),
+      group: ::FencelockCalls::RustBufferStreamMixin.read_Optionalstring(stream),
+      outlast_outage: ::FencelockCalls::RustBufferStreamMixin.read_bool(stream),
+      until_commit: ::FencelockCalls::RustBufferStreamMixin.read_bool(stream),
+      campaign: ::FencelockCalls::RustBufferStreamMixin.read_bool(stream),
+      drop_in: ::FencelockCalls::RustBufferStreamMixin.read_bool(stream)
+    )
+  end
+
+  # The Record type SeriesDetails.
+
+  def self.read_TypeSeriesDetails(stream)
+    SeriesDetails.new(
+      name: ::FencelockCalls::RustBufferStreamMixin.read_string(stream),
+      attributes: ::FencelockCalls::RustBufferStreamMixin.read_MapStringString(stream),
+      values: ::FencelockCalls::RustBufferStreamMixin.read_Sequencef64(stream)
+    )
+  end
+
+  # The Record type TransactionAcquire.
+
+  def self.read_TypeTransactionAcquire(stream)
+    TransactionAcquire.new(
+      lease: ::FencelockCalls::RustBufferStreamMixin.read_Optionali64(stream),
+      default_timeout: ::FencelockCalls::RustBufferStreamMixin.read_Optionali64(stream)
+    )
+  end
+
+
+
+
+
+  # The Error type CallFailed
+
+  def self.read_TypeCallFailed(stream)
+    variant = stream.unpack_from 4, 'l>'
+
+    if variant == 1
+        return CallFailed::Failed.new(
+            details: ::FencelockCalls::RustBufferStreamMixin.read_TypeErrorDetails(stream)
+        )
+    end
+
+    raise InternalError, 'Unexpected variant tag for TypeCallFailed'
+  end
+
+
+
+  # The Optional<T> type for i32.
+
+  def self.read_Optionali32(stream)
+    flag = stream.unpack_from 1, 'c'
+
+    if flag == 0
+      return nil
+    elsif flag == 1
+      return ::FencelockCalls::RustBufferStreamMixin.read_i32(stream)
+    else
+      raise InternalError, 'Unexpected flag byte for Optionali32'
+    end
+  end
+
+
+  # The Optional<T> type for i64.
+
+  def self.read_Optionali64(stream)
+    flag = stream.unpack_from 1, 'c'
+
+    if flag == 0
+      return nil
+    elsif flag == 1
+      return ::FencelockCalls::RustBufferStreamMixin.read_i64(stream)
+    else
+      raise InternalError, 'Unexpected flag byte for Optionali64'
+    end
+  end
+
+
+  # The Optional<T> type for string.
+
+  def self.read_Optionalstring(stream)
+    flag = stream.unpack_from 1, 'c'
+
+    if flag == 0
+      return nil
+    elsif flag == 1
+      return ::FencelockCalls::RustBufferStreamMixin.read_string(stream)
+    else
+      raise InternalError, 'Unexpected flag byte for Optionalstring'
+    end
+  end
+
+
+  # The Optional<T> type for TypeHolderDetails.
+
+  def self.read_OptionalTypeHolderDetails(stream)
+    flag = stream.unpack_from 1, 'c'
+
+    if flag == 0
+      return nil
+    elsif flag == 1
+      return ::FencelockCalls::RustBufferStreamMixin.read_TypeHolderDetails(stream)
+    else
+      raise InternalError, 'Unexpected flag byte for OptionalTypeHolderDetails'
+    end
+  end
+
+  # The Sequence<T> type for i64.
+
+  def self.read_Sequencei64(stream)
+    count = stream.unpack_from 4, 'l>'
+
+    raise InternalError, 'Unexpected negative sequence length' if count.negative?
+
+    items = []
+
+    count.times do
+      items.append ::FencelockCalls::RustBufferStreamMixin.read_i64(stream)
+    end
+
+    items
+  end
+
+  # The Sequence<T> type for f64.
+
+  def self.read_Sequencef64(stream)
+    count = stream.unpack_from 4, 'l>'
+
+    raise InternalError, 'Unexpected negative sequence length' if count.negative?
+
+    items = []
+
+    count.times do
+      items.append ::FencelockCalls::RustBufferStreamMixin.read_f64(stream)
+    end
+
+    items
+  end
+
+  # The Sequence<T> type for TypeHolderDetails.
+
+  def self.read_SequenceTypeHolderDetails(stream)
+    count = stream.unpack_from 4, 'l>'
+
+    raise InternalError, 'Unexpected negative sequence length' if count.negative?
+
+    items = []
+
+    count.times do
+      items.append ::FencelockCalls::RustBufferStreamMixin.read_TypeHolderDetails(stream)
+    end
+
+    items
+  end
+
+  # The Sequence<T> type for TypeInspected.
+
+  def self.read_SequenceTypeInspected(stream)
+    count = stream.unpack_from 4, 'l>'
+
+    raise InternalError, 'Unexpected negative sequence length' if count.negative?
+
+    items = []
+
+    count.times do
+      items.append ::FencelockCalls::RustBufferStreamMixin.read_TypeInspected(stream)
+    end
+
+    items
+  end
+
+  # The Sequence<T> type for TypeInstrumentDetails.
+
+  def self.read_SequenceTypeInstrumentDetails(stream)
+    count = stream.unpack_from 4, 'l>'
+
+    raise InternalError, 'Unexpected negative sequence length' if count.negative?
+
+    items = []
+
+    count.times do
+      items.append ::FencelockCalls::RustBufferStreamMixin.read_TypeInstrumentDetails(stream)
+    end
+
+    items
+  end
+
+  # The Sequence<T> type for TypeSeriesDetails.
+
+  def self.read_SequenceTypeSeriesDetails(stream)
+    count = stream.unpack_from 4, 'l>'
+
+    raise InternalError, 'Unexpected negative sequence length' if count.negative?
+
+    items = []
+
+    count.times do
+      items.append ::FencelockCalls::RustBufferStreamMixin.read_TypeSeriesDetails(stream)
+    end
+
+    items
+  end
+
+  # The Map<T> type for MapStringString.
+
+  def self.read_MapStringString(stream)
+    count = stream.unpack_from 4, 'l>'
+    raise InternalError, 'Unexpected negative map size' if count.negative?
+
+    items = {}
+    count.times do
+      key = ::FencelockCalls::RustBufferStreamMixin.read_string(stream)
+      items[key] = ::FencelockCalls::RustBufferStreamMixin.read_string(stream)
+    end
+
+    items
+  end
+
+
+end
 
 # Helper for structured reading of values from a RustBuffer.
 class RustBufferStream
-
   def initialize(rbuf)
     @rbuf = rbuf
     @offset = 0
@@ -713,342 +1067,6 @@ class RustBufferStream
     data
   end
 
-  def read_i32
-    unpack_from 4, 'l>'
-  end
-
-  def read_i64
-    unpack_from 8, 'q>'
-  end
-
-  def read_f64
-    unpack_from 8, 'G'
-  end
-
-  def read_bool
-    v = unpack_from 1, 'c'
-
-    return false if v == 0
-    return true if v == 1
-
-    raise InternalError, 'Unexpected byte for Boolean type'
-  end
-
-  def read_string
-    size = unpack_from 4, 'l>'
-
-    raise InternalError, 'Unexpected negative string length' if size.negative?
-
-    read(size).force_encoding(Encoding::UTF_8)
-  end
-
-  # The Record type ClientSettings.
-
-  def read_TypeClientSettings
-    ClientSettings.new(
-      prefix: read_Optionalstring,
-      connect_timeout: read_Optionali64,
-      response_timeout: read_Optionali64,
-      lazy: read_bool,
-      tls_ca: read_Optionalstring,
-      tls_cert: read_Optionalstring,
-      tls_key: read_Optionalstring,
-      tls_server_name: read_Optionalstring,
-      tls_min_version: read_Optionalstring,
-      danger_accept_invalid_certs: read_bool,
-      base_options: read_Optionali64,
-      tls_ca_file: read_Optionalstring,
-      tls_cert_file: read_Optionalstring,
-      tls_key_file: read_Optionalstring,
-      credential_source: read_Optionali64,
-      recovery_pause: read_Optionali64,
-      danger_accept_unsafe_server: read_bool
-    )
-  end
-
-  # The Record type ErrorDetails.
-
-  def read_TypeErrorDetails
-    ErrorDetails.new(
-      code: read_i32,
-      reason: read_string,
-      lock: read_Optionalstring,
-      loss: read_i32,
-      retryable: read_bool,
-      ambiguous: read_bool,
-      holder: read_OptionalTypeHolderDetails,
-      server_full: read_bool
-    )
-  end
-
-  # The Record type HolderDetails.
-
-  def read_TypeHolderDetails
-    HolderDetails.new(
-      id: read_string,
-      label: read_string,
-      fence: read_Optionali64,
-      ttl: read_Optionali64,
-      remaining: read_Optionali64,
-      foreign: read_bool,
-      slot: read_i32
-    )
-  end
-
-  # The Record type Inspected.
-
-  def read_TypeInspected
-    Inspected.new(
-      name: read_string,
-      holders: read_SequenceTypeHolderDetails,
-      waiters: read_i64
-    )
-  end
-
-  # The Record type InstrumentDetails.
-
-  def read_TypeInstrumentDetails
-    InstrumentDetails.new(
-      name: read_string,
-      kind: read_string,
-      unit: read_string,
-      description: read_string,
-      buckets: read_Sequencef64
-    )
-  end
-
-  # The Record type LockOptions.
-
-  def read_TypeLockOptions
-    LockOptions.new(
-      ttl: read_Optionali64,
-      renew: read_bool,
-      max_hold: read_Optionali64,
-      min_replicas: read_Optionali32,
-      shared: read_bool,
-      slots: read_Optionali32,
-      linger: read_Optionali64,
-      label: read_string,
-      confirm_release: read_bool,
-      group: read_Optionalstring,
-      outlast_outage: read_bool,
-      until_commit: read_bool,
-      campaign: read_bool,
-      drop_in: read_bool
-    )
-  end
-
-  # The Record type SeriesDetails.
-
-  def read_TypeSeriesDetails
-    SeriesDetails.new(
-      name: read_string,
-      attributes: read_MapStringString,
-      values: read_Sequencef64
-    )
-  end
-
-  # The Record type TransactionAcquire.
-
-  def read_TypeTransactionAcquire
-    TransactionAcquire.new(
-      lease: read_Optionali64,
-      default_timeout: read_Optionali64
-    )
-  end
-
-
-
-
-
-  # The Error type CallFailed
-
-  def read_TypeCallFailed
-    variant = unpack_from 4, 'l>'
-
-    if variant == 1
-        return CallFailed::Failed.new(
-            details: read_TypeErrorDetails()
-        )
-    end
-
-    raise InternalError, 'Unexpected variant tag for TypeCallFailed'
-  end
-
-
-
-  # The Optional<T> type for i32.
-
-  def read_Optionali32
-    flag = unpack_from 1, 'c'
-
-    if flag == 0
-      return nil
-    elsif flag == 1
-      return read_i32
-    else
-      raise InternalError, 'Unexpected flag byte for Optionali32'
-    end
-  end
-
-
-  # The Optional<T> type for i64.
-
-  def read_Optionali64
-    flag = unpack_from 1, 'c'
-
-    if flag == 0
-      return nil
-    elsif flag == 1
-      return read_i64
-    else
-      raise InternalError, 'Unexpected flag byte for Optionali64'
-    end
-  end
-
-
-  # The Optional<T> type for string.
-
-  def read_Optionalstring
-    flag = unpack_from 1, 'c'
-
-    if flag == 0
-      return nil
-    elsif flag == 1
-      return read_string
-    else
-      raise InternalError, 'Unexpected flag byte for Optionalstring'
-    end
-  end
-
-
-  # The Optional<T> type for TypeHolderDetails.
-
-  def read_OptionalTypeHolderDetails
-    flag = unpack_from 1, 'c'
-
-    if flag == 0
-      return nil
-    elsif flag == 1
-      return read_TypeHolderDetails
-    else
-      raise InternalError, 'Unexpected flag byte for OptionalTypeHolderDetails'
-    end
-  end
-
-  # The Sequence<T> type for i64.
-
-  def read_Sequencei64
-    count = unpack_from 4, 'l>'
-
-    raise InternalError, 'Unexpected negative sequence length' if count.negative?
-
-    items = []
-
-    count.times do
-      items.append read_i64
-    end
-
-    items
-  end
-
-  # The Sequence<T> type for f64.
-
-  def read_Sequencef64
-    count = unpack_from 4, 'l>'
-
-    raise InternalError, 'Unexpected negative sequence length' if count.negative?
-
-    items = []
-
-    count.times do
-      items.append read_f64
-    end
-
-    items
-  end
-
-  # The Sequence<T> type for TypeHolderDetails.
-
-  def read_SequenceTypeHolderDetails
-    count = unpack_from 4, 'l>'
-
-    raise InternalError, 'Unexpected negative sequence length' if count.negative?
-
-    items = []
-
-    count.times do
-      items.append read_TypeHolderDetails
-    end
-
-    items
-  end
-
-  # The Sequence<T> type for TypeInspected.
-
-  def read_SequenceTypeInspected
-    count = unpack_from 4, 'l>'
-
-    raise InternalError, 'Unexpected negative sequence length' if count.negative?
-
-    items = []
-
-    count.times do
-      items.append read_TypeInspected
-    end
-
-    items
-  end
-
-  # The Sequence<T> type for TypeInstrumentDetails.
-
-  def read_SequenceTypeInstrumentDetails
-    count = unpack_from 4, 'l>'
-
-    raise InternalError, 'Unexpected negative sequence length' if count.negative?
-
-    items = []
-
-    count.times do
-      items.append read_TypeInstrumentDetails
-    end
-
-    items
-  end
-
-  # The Sequence<T> type for TypeSeriesDetails.
-
-  def read_SequenceTypeSeriesDetails
-    count = unpack_from 4, 'l>'
-
-    raise InternalError, 'Unexpected negative sequence length' if count.negative?
-
-    items = []
-
-    count.times do
-      items.append read_TypeSeriesDetails
-    end
-
-    items
-  end
-
-  # The Map<T> type for MapStringString.
-
-  def read_MapStringString
-    count = unpack_from 4, 'l>'
-    raise InternalError, 'Unexpected negative map size' if count.negative?
-
-    items = {}
-    count.times do
-      key = read_string
-      items[key] = read_string
-    end
-
-    items
-  end
-
-
-
   def unpack_from(size, format)
     raise InternalError, 'read past end of rust buffer' if @offset + size > @rbuf.len
 
@@ -1064,6 +1082,269 @@ class RustBufferStream
 end
 
 private_constant :RustBufferStream
+  # Mixin containing type-specific write methods as module functions.
+# Call sites name this module explicitly (e.g.
+# `::ThisNs::RustBufferBuilderMixin.write_TypeFoo(builder, v)`) so two crates
+# that both define `Foo` do not flatten `write_TypeFoo` onto one receiver.
+# The `builder` argument is always the *local* crate's RustBufferBuilder so
+# pack_into / reserve / write route through that crate's allocator.
+#
+# Nested types from further crates are reached by lexical calls in this
+# mixin's generated bodies, not by `include`. Do not use `module_function`
+# (it would reintroduce private instance methods).
+# InternalError in these methods is this crate's class.
+module RustBufferBuilderMixin
+  def self.write_i32(builder, v)
+    v = ::FencelockCalls::uniffi_in_range(v, "i32", -2**31, 2**31)
+    builder.pack_into(4, 'l>', v)
+  end
+
+  def self.write_i64(builder, v)
+    v = ::FencelockCalls::uniffi_in_range(v, "i64", -2**63, 2**63)
+    builder.pack_into(8, 'q>', v)
+  end
+
+  def self.write_f64(builder, v)
+    builder.pack_into(8, 'G', v)
+  end
+
+  def self.write_bool(builder, v)
+    builder.pack_into(1, 'c', v ? 1 : 0)
+  end
+
+  def self.write_string(builder, v)
+    v = ::FencelockCalls::uniffi_utf8(v)
+    builder.pack_into 4, 'l>', v.bytes.size
+    builder.write v
+  end
+
+  # The Record type ClientSettings.
+
+  def self.write_TypeClientSettings(builder, v)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionalstring(builder, v.prefix)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionali64(builder, v.connect_timeout)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionali64(builder, v.response_timeout)
+    ::FencelockCalls::RustBufferBuilderMixin.write_bool(builder, v.lazy)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionalstring(builder, v.tls_ca)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionalstring(builder, v.tls_cert)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionalstring(builder, v.tls_key)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionalstring(builder, v.tls_server_name)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionalstring(builder, v.tls_min_version)
+    ::FencelockCalls::RustBufferBuilderMixin.write_bool(builder, v.danger_accept_invalid_certs)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionali64(builder, v.base_options)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionalstring(builder, v.tls_ca_file)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionalstring(builder, v.tls_cert_file)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionalstring(builder, v.tls_key_file)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionali64(builder, v.credential_source)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionali64(builder, v.recovery_pause)
+    ::FencelockCalls::RustBufferBuilderMixin.write_bool(builder, v.danger_accept_unsafe_server)
+  end
+
+  # The Record type ErrorDetails.
+
+  def self.write_TypeErrorDetails(builder, v)
+    ::FencelockCalls::RustBufferBuilderMixin.write_i32(builder, v.code)
+    ::FencelockCalls::RustBufferBuilderMixin.write_string(builder, v.reason)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionalstring(builder, v.lock)
+    ::FencelockCalls::RustBufferBuilderMixin.write_i32(builder, v.loss)
+    ::FencelockCalls::RustBufferBuilderMixin.write_bool(builder, v.retryable)
+    ::FencelockCalls::RustBufferBuilderMixin.write_bool(builder, v.ambiguous)
+    ::FencelockCalls::RustBufferBuilderMixin.write_OptionalTypeHolderDetails(builder, v.holder)
+    ::FencelockCalls::RustBufferBuilderMixin.write_bool(builder, v.server_full)
+  end
+
+  # The Record type HolderDetails.
+
+  def self.write_TypeHolderDetails(builder, v)
+    ::FencelockCalls::RustBufferBuilderMixin.write_string(builder, v.id)
+    ::FencelockCalls::RustBufferBuilderMixin.write_string(builder, v.label)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionali64(builder, v.fence)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionali64(builder, v.ttl)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionali64(builder, v.remaining)
+    ::FencelockCalls::RustBufferBuilderMixin.write_bool(builder, v.foreign)
+    ::FencelockCalls::RustBufferBuilderMixin.write_i32(builder, v.slot)
+  end
+
+  # The Record type Inspected.
+
+  def self.write_TypeInspected(builder, v)
+    ::FencelockCalls::RustBufferBuilderMixin.write_string(builder, v.name)
+    ::FencelockCalls::RustBufferBuilderMixin.write_SequenceTypeHolderDetails(builder, v.holders)
+    ::FencelockCalls::RustBufferBuilderMixin.write_i64(builder, v.waiters)
+  end
+
+  # The Record type InstrumentDetails.
+
+  def self.write_TypeInstrumentDetails(builder, v)
+    ::FencelockCalls::RustBufferBuilderMixin.write_string(builder, v.name)
+    ::FencelockCalls::RustBufferBuilderMixin.write_string(builder, v.kind)
+    ::FencelockCalls::RustBufferBuilderMixin.write_string(builder, v.unit)
+    ::FencelockCalls::RustBufferBuilderMixin.write_string(builder, v.description)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Sequencef64(builder, v.buckets)
+  end
+
+  # The Record type LockOptions.
+
+  def self.write_TypeLockOptions(builder, v)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionali64(builder, v.ttl)
+    ::FencelockCalls::RustBufferBuilderMixin.write_bool(builder, v.renew)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionali64(builder, v.max_hold)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionali32(builder, v.min_replicas)
+    ::FencelockCalls::RustBufferBuilderMixin.write_bool(builder, v.shared)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionali32(builder, v.slots)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionali64(builder, v.linger)
+    ::FencelockCalls::RustBufferBuilderMixin.write_string(builder, v.label)
+    ::FencelockCalls::RustBufferBuilderMixin.write_bool(builder, v.confirm_release)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionalstring(builder, v.group)
+    ::FencelockCalls::RustBufferBuilderMixin.write_bool(builder, v.outlast_outage)
+    ::FencelockCalls::RustBufferBuilderMixin.write_bool(builder, v.until_commit)
+    ::FencelockCalls::RustBufferBuilderMixin.write_bool(builder, v.campaign)
+    ::FencelockCalls::RustBufferBuilderMixin.write_bool(builder, v.drop_in)
+  end
+
+  # The Record type SeriesDetails.
+
+  def self.write_TypeSeriesDetails(builder, v)
+    ::FencelockCalls::RustBufferBuilderMixin.write_string(builder, v.name)
+    ::FencelockCalls::RustBufferBuilderMixin.write_MapStringString(builder, v.attributes)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Sequencef64(builder, v.values)
+  end
+
+  # The Record type TransactionAcquire.
+
+  def self.write_TypeTransactionAcquire(builder, v)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionali64(builder, v.lease)
+    ::FencelockCalls::RustBufferBuilderMixin.write_Optionali64(builder, v.default_timeout)
+  end
+
+  # The Error type CallFailed - write for callback error returns.
+
+  def self.write_TypeCallFailed(builder, v)
+    if v.is_a?(CallFailed::Failed)
+      builder.pack_into 4, 'l>', 1
+        ::FencelockCalls::RustBufferBuilderMixin.write_TypeErrorDetails(builder, v.details)
+      return
+    end
+  end
+
+
+  # The Optional<T> type for i32.
+
+  def self.write_Optionali32(builder, v)
+    if v.nil?
+      builder.pack_into(1, 'c', 0)
+    else
+      builder.pack_into(1, 'c', 1)
+      ::FencelockCalls::RustBufferBuilderMixin.write_i32(builder, v)
+    end
+  end
+
+  # The Optional<T> type for i64.
+
+  def self.write_Optionali64(builder, v)
+    if v.nil?
+      builder.pack_into(1, 'c', 0)
+    else
+      builder.pack_into(1, 'c', 1)
+      ::FencelockCalls::RustBufferBuilderMixin.write_i64(builder, v)
+    end
+  end
+
+  # The Optional<T> type for string.
+
+  def self.write_Optionalstring(builder, v)
+    if v.nil?
+      builder.pack_into(1, 'c', 0)
+    else
+      builder.pack_into(1, 'c', 1)
+      ::FencelockCalls::RustBufferBuilderMixin.write_string(builder, v)
+    end
+  end
+
+  # The Optional<T> type for TypeHolderDetails.
+
+  def self.write_OptionalTypeHolderDetails(builder, v)
+    if v.nil?
+      builder.pack_into(1, 'c', 0)
+    else
+      builder.pack_into(1, 'c', 1)
+      ::FencelockCalls::RustBufferBuilderMixin.write_TypeHolderDetails(builder, v)
+    end
+  end
+
+  # The Sequence<T> type for i64.
+
+  def self.write_Sequencei64(builder, items)
+    builder.pack_into(4, 'l>', items.size)
+
+    items.each do |item|
+      ::FencelockCalls::RustBufferBuilderMixin.write_i64(builder, item)
+    end
+  end
+
+  # The Sequence<T> type for f64.
+
+  def self.write_Sequencef64(builder, items)
+    builder.pack_into(4, 'l>', items.size)
+
+    items.each do |item|
+      ::FencelockCalls::RustBufferBuilderMixin.write_f64(builder, item)
+    end
+  end
+
+  # The Sequence<T> type for TypeHolderDetails.
+
+  def self.write_SequenceTypeHolderDetails(builder, items)
+    builder.pack_into(4, 'l>', items.size)
+
+    items.each do |item|
+      ::FencelockCalls::RustBufferBuilderMixin.write_TypeHolderDetails(builder, item)
+    end
+  end
+
+  # The Sequence<T> type for TypeInspected.
+
+  def self.write_SequenceTypeInspected(builder, items)
+    builder.pack_into(4, 'l>', items.size)
+
+    items.each do |item|
+      ::FencelockCalls::RustBufferBuilderMixin.write_TypeInspected(builder, item)
+    end
+  end
+
+  # The Sequence<T> type for TypeInstrumentDetails.
+
+  def self.write_SequenceTypeInstrumentDetails(builder, items)
+    builder.pack_into(4, 'l>', items.size)
+
+    items.each do |item|
+      ::FencelockCalls::RustBufferBuilderMixin.write_TypeInstrumentDetails(builder, item)
+    end
+  end
+
+  # The Sequence<T> type for TypeSeriesDetails.
+
+  def self.write_SequenceTypeSeriesDetails(builder, items)
+    builder.pack_into(4, 'l>', items.size)
+
+    items.each do |item|
+      ::FencelockCalls::RustBufferBuilderMixin.write_TypeSeriesDetails(builder, item)
+    end
+  end
+
+  # The Map<T> type for MapStringString.
+
+  def self.write_MapStringString(builder, items)
+    builder.pack_into(4, 'l>', items.size)
+
+    items.each do |k, v|
+      ::FencelockCalls::RustBufferBuilderMixin.write_string(builder, k)
+      ::FencelockCalls::RustBufferBuilderMixin.write_string(builder, v)
+    end
+  end
+
+
+end
 
 # Helper for structured writing of values into a RustBuffer.
 class RustBufferBuilder
@@ -1093,256 +1374,14 @@ class RustBufferBuilder
     end
   end
 
-  def write_i32(v)
-    v = ::FencelockCalls::uniffi_in_range(v, "i32", -2**31, 2**31)
-    pack_into(4, 'l>', v)
-  end
-
-  def write_i64(v)
-    v = ::FencelockCalls::uniffi_in_range(v, "i64", -2**63, 2**63)
-    pack_into(8, 'q>', v)
-  end
-
-  def write_f64(v)
-    pack_into(8, 'G', v)
-  end
-
-  def write_bool(v)
-    pack_into(1, 'c', v ? 1 : 0)
-  end
-
-  def write_string(v)
-    v = ::FencelockCalls::uniffi_utf8(v)
-    pack_into 4, 'l>', v.bytes.size
-    write v
-  end
-
-  # The Record type ClientSettings.
-
-  def write_TypeClientSettings(v)
-    self.write_Optionalstring(v.prefix)
-    self.write_Optionali64(v.connect_timeout)
-    self.write_Optionali64(v.response_timeout)
-    self.write_bool(v.lazy)
-    self.write_Optionalstring(v.tls_ca)
-    self.write_Optionalstring(v.tls_cert)
-    self.write_Optionalstring(v.tls_key)
-    self.write_Optionalstring(v.tls_server_name)
-    self.write_Optionalstring(v.tls_min_version)
-    self.write_bool(v.danger_accept_invalid_certs)
-    self.write_Optionali64(v.base_options)
-    self.write_Optionalstring(v.tls_ca_file)
-    self.write_Optionalstring(v.tls_cert_file)
-    self.write_Optionalstring(v.tls_key_file)
-    self.write_Optionali64(v.credential_source)
-    self.write_Optionali64(v.recovery_pause)
-    self.write_bool(v.danger_accept_unsafe_server)
-  end
-
-  # The Record type ErrorDetails.
-
-  def write_TypeErrorDetails(v)
-    self.write_i32(v.code)
-    self.write_string(v.reason)
-    self.write_Optionalstring(v.lock)
-    self.write_i32(v.loss)
-    self.write_bool(v.retryable)
-    self.write_bool(v.ambiguous)
-    self.write_OptionalTypeHolderDetails(v.holder)
-    self.write_bool(v.server_full)
-  end
-
-  # The Record type HolderDetails.
-
-  def write_TypeHolderDetails(v)
-    self.write_string(v.id)
-    self.write_string(v.label)
-    self.write_Optionali64(v.fence)
-    self.write_Optionali64(v.ttl)
-    self.write_Optionali64(v.remaining)
-    self.write_bool(v.foreign)
-    self.write_i32(v.slot)
-  end
-
-  # The Record type Inspected.
-
-  def write_TypeInspected(v)
-    self.write_string(v.name)
-    self.write_SequenceTypeHolderDetails(v.holders)
-    self.write_i64(v.waiters)
-  end
-
-  # The Record type InstrumentDetails.
-
-  def write_TypeInstrumentDetails(v)
-    self.write_string(v.name)
-    self.write_string(v.kind)
-    self.write_string(v.unit)
-    self.write_string(v.description)
-    self.write_Sequencef64(v.buckets)
-  end
-
-  # The Record type LockOptions.
-
-  def write_TypeLockOptions(v)
-    self.write_Optionali64(v.ttl)
-    self.write_bool(v.renew)
-    self.write_Optionali64(v.max_hold)
-    self.write_Optionali32(v.min_replicas)
-    self.write_bool(v.shared)
-    self.write_Optionali32(v.slots)
-    self.write_Optionali64(v.linger)
-    self.write_string(v.label)
-    self.write_bool(v.confirm_release)
-    self.write_Optionalstring(v.group)
-    self.write_bool(v.outlast_outage)
-    self.write_bool(v.until_commit)
-    self.write_bool(v.campaign)
-    self.write_bool(v.drop_in)
-  end
-
-  # The Record type SeriesDetails.
-
-  def write_TypeSeriesDetails(v)
-    self.write_string(v.name)
-    self.write_MapStringString(v.attributes)
-    self.write_Sequencef64(v.values)
-  end
-
-  # The Record type TransactionAcquire.
-
-  def write_TypeTransactionAcquire(v)
-    self.write_Optionali64(v.lease)
-    self.write_Optionali64(v.default_timeout)
-  end
-
-  # The Error type CallFailed - write for callback error returns.
-
-  def write_TypeCallFailed(v)
-    if v.is_a?(CallFailed::Failed)
-      pack_into 4, 'l>', 1
-        self.write_TypeErrorDetails(v.details)
-      return
+  # Public so RustBufferBuilderMixin module functions can pack without
+  # `include` flattening instance methods onto this class.
+  # The class itself is private_constant. `reserve` stays private.
+  def pack_into(size, format, value)
+    reserve(size) do
+      @rust_buf.data.put_array_of_char @rust_buf.len, [value].pack(format).bytes
     end
   end
-
-
-  # The Optional<T> type for i32.
-
-  def write_Optionali32(v)
-    if v.nil?
-      pack_into(1, 'c', 0)
-    else
-      pack_into(1, 'c', 1)
-      self.write_i32(v)
-    end
-  end
-
-  # The Optional<T> type for i64.
-
-  def write_Optionali64(v)
-    if v.nil?
-      pack_into(1, 'c', 0)
-    else
-      pack_into(1, 'c', 1)
-      self.write_i64(v)
-    end
-  end
-
-  # The Optional<T> type for string.
-
-  def write_Optionalstring(v)
-    if v.nil?
-      pack_into(1, 'c', 0)
-    else
-      pack_into(1, 'c', 1)
-      self.write_string(v)
-    end
-  end
-
-  # The Optional<T> type for TypeHolderDetails.
-
-  def write_OptionalTypeHolderDetails(v)
-    if v.nil?
-      pack_into(1, 'c', 0)
-    else
-      pack_into(1, 'c', 1)
-      self.write_TypeHolderDetails(v)
-    end
-  end
-
-  # The Sequence<T> type for i64.
-
-  def write_Sequencei64(items)
-    pack_into(4, 'l>', items.size)
-
-    items.each do |item|
-      self.write_i64(item)
-    end
-  end
-
-  # The Sequence<T> type for f64.
-
-  def write_Sequencef64(items)
-    pack_into(4, 'l>', items.size)
-
-    items.each do |item|
-      self.write_f64(item)
-    end
-  end
-
-  # The Sequence<T> type for TypeHolderDetails.
-
-  def write_SequenceTypeHolderDetails(items)
-    pack_into(4, 'l>', items.size)
-
-    items.each do |item|
-      self.write_TypeHolderDetails(item)
-    end
-  end
-
-  # The Sequence<T> type for TypeInspected.
-
-  def write_SequenceTypeInspected(items)
-    pack_into(4, 'l>', items.size)
-
-    items.each do |item|
-      self.write_TypeInspected(item)
-    end
-  end
-
-  # The Sequence<T> type for TypeInstrumentDetails.
-
-  def write_SequenceTypeInstrumentDetails(items)
-    pack_into(4, 'l>', items.size)
-
-    items.each do |item|
-      self.write_TypeInstrumentDetails(item)
-    end
-  end
-
-  # The Sequence<T> type for TypeSeriesDetails.
-
-  def write_SequenceTypeSeriesDetails(items)
-    pack_into(4, 'l>', items.size)
-
-    items.each do |item|
-      self.write_TypeSeriesDetails(item)
-    end
-  end
-
-  # The Map<T> type for MapStringString.
-
-  def write_MapStringString(items)
-    pack_into(4, 'l>', items.size)
-
-    items.each do |k, v|
-      self.write_string(k)
-      self.write_string(v)
-    end
-  end
-
-
 
   private
 
@@ -1354,12 +1393,6 @@ class RustBufferBuilder
     yield
 
     @rust_buf.len += num_bytes
-  end
-
-  def pack_into(size, format, value)
-    reserve(size) do
-      @rust_buf.data.put_array_of_char @rust_buf.len, [value].pack(format).bytes
-    end
   end
 end
 
@@ -1406,44 +1439,37 @@ module CallFailed
         "#{self.class.name}(details=#{@details.inspect})"
 
     end
+
+
+    def failed?
+      instance_of? CallFailed::Failed
+    end
+
   end
 
 end
 
 
-# Map error modules to the RustBuffer method name that reads them
-ERROR_MODULE_TO_READER_METHOD = {
-CallFailed => :read_TypeCallFailed,
-}
+private_constant :CALL_SUCCESS, :CALL_ERROR, :CALL_PANIC, :RustCallStatus
 
-private_constant :ERROR_MODULE_TO_READER_METHOD, :CALL_SUCCESS, :CALL_ERROR, :CALL_PANIC,
-                 :RustCallStatus
-
-def self.consume_buffer_into_error(error_module, rust_buffer)
+def self.consume_buffer_into_error(reader, rust_buffer)
   rust_buffer.consumeWithStream do |stream|
-    reader_method = ERROR_MODULE_TO_READER_METHOD[error_module] ||
-                    ERROR_MODULE_TO_READER_METHOD[error_module.name&.split('::')&.last]
-    return stream.send(reader_method)
+    return reader.call(stream)
   end
 end
 
+# This crate's bindings error (panics, protocol mismatches, corrupt buffers).
+# Mixin readers/writers raise this class, so a consumer lifting this crate's types
+# should rescue FencelockCalls::InternalError — not their own
+# crate's InternalError. Matches Python InternalError / Kotlin InternalException.
 class InternalError < StandardError
 end
 
 def self.rust_call(fn_name, *args)
-  # Call a rust function
   rust_call_with_error(nil, fn_name, *args)
 end
 
-def self.rust_call_with_error(error_module, fn_name, *args)
-  # Call a rust function and handle errors
-  #
-  # Use this when the rust function returns a Result<>.  error_module must be the error_module that corresponds to that Result.
-
-
-  # Note: RustCallStatus.new zeroes out the struct, which is exactly what we
-  # want to pass to Rust (code=0, error_buf=RustBuffer(len=0, capacity=0,
-  # data=NULL))
+def self.rust_call_with_error(error_reader, fn_name, *args)
   status = RustCallStatus.new
   args << status
 
@@ -1453,16 +1479,12 @@ def self.rust_call_with_error(error_module, fn_name, *args)
   when CALL_SUCCESS
     result
   when CALL_ERROR
-    if error_module.nil?
+    if error_reader.nil?
       status.error_buf.free
-      raise InternalError, "CALL_ERROR with no error_module set"
-    else
-      raise consume_buffer_into_error(error_module, status.error_buf)
+      raise InternalError, "CALL_ERROR with no error_reader set"
     end
+    raise consume_buffer_into_error(error_reader, status.error_buf)
   when CALL_PANIC
-    # When the rust code sees a panic, it tries to construct a RustBuffer
-    # with the message.  But if that code panics, then it just sends back
-    # an empty buffer.
     if status.error_buf.len > 0
       raise InternalError, status.error_buf.consume_into_string
     else
@@ -2054,19 +2076,22 @@ UNIFFI_ASYNC_HANDLE_MAP = UniffiHandleMap.new
 
 # Continuation callback for async functions.
 # Called by Rust when the future is ready to make progress.
-# Writes the poll code to the pipe so the waiting thread/fiber can continue.
+# Writes the poll code (an argument from Rust; this Proc returns void) to the
+# pipe so the waiting thread/fiber can continue.
 #
 # Exceptions must never escape this Proc.
-# Rust invokes it directly via FFI, so any unhandled Ruby exception would be caught
-# by Ruby-FFI, which swallows it (prints a warning) and returns a garbage value to Rust.
-# The poll code Rust receives would be invalid, causing the Ruby polling loop to
-# never see POLL_READY and block forever.
+# FFI 1.17 rescues Exception around the callback and zeros the C return
+# (void here, so unused). If this ran during a Ruby-initiated FFI call, the
+# exception is re-raised after that call returns; if it ran via the async
+# dispatcher, it is discarded. Either way putc never happens and the waiter
+# blocks forever.
 UNIFFI_CONTINUATION_CALLBACK = Proc.new do |data, poll_code|
   begin
     wr = UNIFFI_ASYNC_HANDLE_MAP.get data
 
-    # This can only be blocking if pipe if full. Rust will never try to call continuation
-    # callback more than once (so will not fill it up), hence this call should never block.
+    # putc blocks only if the pipe is full. Each rust_future_poll invokes the
+    # continuation exactly once, and this loop reads that byte before polling
+    # again, so the pipe holds at most one unread byte.
     wr.putc poll_code
   rescue Exception
     # Swallow exception. A leak or a hang is better than a hard VM segfault.
@@ -2075,16 +2100,23 @@ end
 
 # Poll a Rust future to completion.
 #
-# This works both with and without a Fiber::Scheduler:
-# - Without scheduler: wait_readable blocks with a timeout, releasing the GVL
-#   so the callback can fire from foreign threads (works around MRI limitation
-#   where rb_thread_call_with_gvl cannot wake up threads in indefinite sleep).
-# - With scheduler: wait_readable hooks into io_wait, yielding the fiber.
+# One handle and one pipe are reused for the whole poll loop. The continuation
+# looks the write end up with `get` (it does not remove the handle). ensure
+# drains the pipe, then removes the handle, closes the FDs, and frees the future.
 #
-# cancel_fn is called in the ensure block when exception interrupts an in-flight poll.
-# This guarantees Rust fires the continuation callback so the handle-map entry is released
-# and the pipe is drained before we free the future.
-def self.uniffi_rust_call_async(rust_future, poll_fn, cancel_fn, complete_fn, free_fn, lift_func, error_ffi_converter)
+# This works both with and without a Fiber::Scheduler:
+# - Without scheduler: wait_readable waits indefinitely in rb_thread_io_wait,
+#   which releases the GVL. That lets another Ruby thread run the continuation
+#   and putc, which wakes this wait.
+# - With scheduler: wait_readable calls Fiber::Scheduler#io_wait and yields
+#   the fiber. GVL is released later, when the scheduler blocks in select.
+#
+# When an exception interrupts an in-flight poll, ensure calls cancel_fn so
+# Rust invokes the stored continuation (if any). That unblocks wait_readable
+# so the pipe can be drained while the handle and write end are still valid.
+# Cancel does not itself release the handle. If poll was never sent, cancel
+# writes nothing and wait_readable(0.5) times out.
+def self.uniffi_rust_call_async(rust_future, poll_fn, cancel_fn, complete_fn, free_fn, lift_func, error_reader)
   rd = wr = nil
   handle = nil
   poll_in_flight = false
@@ -2098,9 +2130,10 @@ def self.uniffi_rust_call_async(rust_future, poll_fn, cancel_fn, complete_fn, fr
       poll_in_flight = true
       UniFFILib.public_send(poll_fn, rust_future, UNIFFI_CONTINUATION_CALLBACK, handle)
 
-      # Blocks until the continuation callback writes to the pipe.
-      # Releases the GVL so the callback can fire from foreign threads.
-      # With a Fiber::Scheduler, this hooks into io_wait for non-blocking concurrency.
+      # Wait until the pipe is readable. The continuation may already have
+      # written during poll (Ready/Wake invoked synchronously); then this
+      # returns immediately. Without a scheduler this is a GVL-releasing
+      # blocking wait; with one it is scheduler.io_wait.
       rd.wait_readable
       poll_code = rd.getbyte
       poll_in_flight = false
@@ -2108,17 +2141,17 @@ def self.uniffi_rust_call_async(rust_future, poll_fn, cancel_fn, complete_fn, fr
       break if poll_code == UNIFFI_RUST_FUTURE_POLL_READY
     end
 
-    result = if error_ffi_converter.nil?
+    result = if error_reader.nil?
       ::FencelockCalls.rust_call(complete_fn, rust_future)
     else
-      ::FencelockCalls.rust_call_with_error(error_ffi_converter, complete_fn, rust_future)
+      ::FencelockCalls.rust_call_with_error(error_reader, complete_fn, rust_future)
     end
 
     lift_func.call(result)
   ensure
-    # Defer any further Thread#raise / Timeout during cleanup so all steps execute
-    # automatically. Without this, a second raise during wait_readable(0.5) would skip
-    # handle-map removal, pipe close, and free_fn - leaking FDs and Rust memory.
+    # Defer Thread#raise / Timeout until this block returns so every cleanup
+    # step runs. Without this, a second raise during wait_readable(0.5) would
+    # skip handle-map removal, pipe close, and free_fn.
     Thread.handle_interrupt(Exception => :never) do
       if poll_in_flight
         # An exception interrupted an in-flight poll. Cancel and drain the byte
@@ -2502,7 +2535,8 @@ def self.detached_name(text)
     text = ::FencelockCalls::uniffi_utf8(text)
 
 
-  result = ::FencelockCalls.rust_call_with_error(CallFailed,:uniffi_fencelock_uniffi_fn_func_detached_name,RustBuffer.alloc_from_string(text))
+  result =
+    ::FencelockCalls.rust_call_with_error(::FencelockCalls::RustBufferStreamMixin.method(:read_TypeCallFailed),:uniffi_fencelock_uniffi_fn_func_detached_name,RustBuffer.alloc_from_string(text))
   return result.consume_into_string
 end
 
@@ -2523,15 +2557,15 @@ def self.close(client, grace)
       :ffi_fencelock_uniffi_rust_future_cancel_void,
       :ffi_fencelock_uniffi_rust_future_complete_void,
       :ffi_fencelock_uniffi_rust_future_free_void,
-      Proc.new { |v| nil },
-    CallFailed
+      Proc.new { |v| nil },::FencelockCalls::RustBufferStreamMixin.method(:read_TypeCallFailed)
     )
 end
 
 
 
 def self.close_at_end()
-  ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_close_at_end,)
+
+    ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_close_at_end,)
 end
 
 
@@ -2550,8 +2584,7 @@ def self.connect(url, settings)
       :ffi_fencelock_uniffi_rust_future_cancel_i64,
       :ffi_fencelock_uniffi_rust_future_complete_i64,
       :ffi_fencelock_uniffi_rust_future_free_i64,
-      Proc.new { |v| v.to_i },
-    CallFailed
+      Proc.new { |v| v.to_i },::FencelockCalls::RustBufferStreamMixin.method(:read_TypeCallFailed)
     )
 end
 
@@ -2561,7 +2594,8 @@ def self.default_ttl(client)
     client = ::FencelockCalls::uniffi_in_range(client, "i64", -2**63, 2**63)
 
 
-  result = ::FencelockCalls.rust_call_with_error(CallFailed,:uniffi_fencelock_uniffi_fn_func_default_ttl,client)
+  result =
+    ::FencelockCalls.rust_call_with_error(::FencelockCalls::RustBufferStreamMixin.method(:read_TypeCallFailed),:uniffi_fencelock_uniffi_fn_func_default_ttl,client)
   return result.to_i
 end
 
@@ -2582,8 +2616,7 @@ def self.force_release(client, name)
       :ffi_fencelock_uniffi_rust_future_cancel_i8,
       :ffi_fencelock_uniffi_rust_future_complete_i8,
       :ffi_fencelock_uniffi_rust_future_free_i8,
-      Proc.new { |v| 1 == v },
-    CallFailed
+      Proc.new { |v| 1 == v },::FencelockCalls::RustBufferStreamMixin.method(:read_TypeCallFailed)
     )
 end
 
@@ -2593,7 +2626,8 @@ def self.error_name(code)
     code = ::FencelockCalls::uniffi_in_range(code, "i32", -2**31, 2**31)
 
 
-  result = ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_error_name,code)
+  result =
+    ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_error_name,code)
   return result.consume_into_string
 end
 
@@ -2605,7 +2639,8 @@ def self.released_before(lock)
     lock = ::FencelockCalls::uniffi_utf8(lock)
 
 
-  result = ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_released_before,RustBuffer.alloc_from_string(lock))
+  result =
+    ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_released_before,RustBuffer.alloc_from_string(lock))
   return result.consume_into_TypeErrorDetails
 end
 
@@ -2617,7 +2652,8 @@ def self.take_error(error)
     error = ::FencelockCalls::uniffi_in_range(error, "i64", -2**63, 2**63)
 
 
-  result = ::FencelockCalls.rust_call_with_error(CallFailed,:uniffi_fencelock_uniffi_fn_func_take_error,error)
+  result =
+    ::FencelockCalls.rust_call_with_error(::FencelockCalls::RustBufferStreamMixin.method(:read_TypeCallFailed),:uniffi_fencelock_uniffi_fn_func_take_error,error)
   return result.consume_into_TypeErrorDetails
 end
 
@@ -2641,8 +2677,7 @@ def self.await_change(client, name, known)
       :ffi_fencelock_uniffi_rust_future_cancel_rust_buffer,
       :ffi_fencelock_uniffi_rust_future_complete_rust_buffer,
       :ffi_fencelock_uniffi_rust_future_free_rust_buffer,
-      Proc.new { |v| v.consume_into_TypeInspected },
-    CallFailed
+      Proc.new { |v| v.consume_into_TypeInspected },::FencelockCalls::RustBufferStreamMixin.method(:read_TypeCallFailed)
     )
 end
 
@@ -2661,8 +2696,7 @@ def self.inspect(client, name)
       :ffi_fencelock_uniffi_rust_future_cancel_rust_buffer,
       :ffi_fencelock_uniffi_rust_future_complete_rust_buffer,
       :ffi_fencelock_uniffi_rust_future_free_rust_buffer,
-      Proc.new { |v| v.consume_into_TypeInspected },
-    CallFailed
+      Proc.new { |v| v.consume_into_TypeInspected },::FencelockCalls::RustBufferStreamMixin.method(:read_TypeCallFailed)
     )
 end
 
@@ -2684,8 +2718,7 @@ def self.list_locks(client, pattern, limit)
       :ffi_fencelock_uniffi_rust_future_cancel_rust_buffer,
       :ffi_fencelock_uniffi_rust_future_complete_rust_buffer,
       :ffi_fencelock_uniffi_rust_future_free_rust_buffer,
-      Proc.new { |v| v.consume_into_SequenceTypeInspected },
-    CallFailed
+      Proc.new { |v| v.consume_into_SequenceTypeInspected },::FencelockCalls::RustBufferStreamMixin.method(:read_TypeCallFailed)
     )
 end
 
@@ -2695,14 +2728,16 @@ def self.keep_measurements(is_on)
     is_on = is_on ? true : false
 
 
-  ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_keep_measurements,(is_on ? 1 : 0))
+
+    ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_keep_measurements,(is_on ? 1 : 0))
 end
 
 
 
 
 def self.library_version()
-  result = ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_library_version,)
+  result =
+    ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_library_version,)
   return result.consume_into_string
 end
 
@@ -2711,7 +2746,8 @@ end
 
 
 def self.list_instruments()
-  result = ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_list_instruments,)
+  result =
+    ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_list_instruments,)
   return result.consume_into_SequenceTypeInstrumentDetails
 end
 
@@ -2720,7 +2756,8 @@ end
 
 
 def self.take_measurements()
-  result = ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_take_measurements,)
+  result =
+    ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_take_measurements,)
   return result.consume_into_SequenceTypeSeriesDetails
 end
 
@@ -2732,7 +2769,8 @@ def self.keep_options(options)
     options = options
     RustBuffer.check_lower_TypeLockOptions(options)
 
-  result = ::FencelockCalls.rust_call_with_error(CallFailed,:uniffi_fencelock_uniffi_fn_func_keep_options,RustBuffer.alloc_from_TypeLockOptions(options))
+  result =
+    ::FencelockCalls.rust_call_with_error(::FencelockCalls::RustBufferStreamMixin.method(:read_TypeCallFailed),:uniffi_fencelock_uniffi_fn_func_keep_options,RustBuffer.alloc_from_TypeLockOptions(options))
   return result.to_i
 end
 
@@ -2753,7 +2791,8 @@ def self.acquire_in_transaction(transactions, client, name, options)
     options = ::FencelockCalls::uniffi_in_range(options, "i64", -2**63, 2**63)
 
 
-  result = ::FencelockCalls.rust_call_with_error(CallFailed,:uniffi_fencelock_uniffi_fn_func_acquire_in_transaction,RustBuffer.alloc_from_Sequencei64(transactions),client,RustBuffer.alloc_from_string(name),options)
+  result =
+    ::FencelockCalls.rust_call_with_error(::FencelockCalls::RustBufferStreamMixin.method(:read_TypeCallFailed),:uniffi_fencelock_uniffi_fn_func_acquire_in_transaction,RustBuffer.alloc_from_Sequencei64(transactions),client,RustBuffer.alloc_from_string(name),options)
   return result.consume_into_TypeTransactionAcquire
 end
 
@@ -2762,7 +2801,8 @@ end
 
 
 def self.begin_transaction()
-  result = ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_begin_transaction,)
+  result =
+    ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_begin_transaction,)
   return result.to_i
 end
 
@@ -2780,8 +2820,7 @@ def self.check_transaction(transaction)
       :ffi_fencelock_uniffi_rust_future_cancel_void,
       :ffi_fencelock_uniffi_rust_future_complete_void,
       :ffi_fencelock_uniffi_rust_future_free_void,
-      Proc.new { |v| nil },
-    CallFailed
+      Proc.new { |v| nil },::FencelockCalls::RustBufferStreamMixin.method(:read_TypeCallFailed)
     )
 end
 
@@ -2791,7 +2830,8 @@ def self.end_transaction(transaction)
     transaction = ::FencelockCalls::uniffi_in_range(transaction, "i64", -2**63, 2**63)
 
 
-  result = ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_end_transaction,transaction)
+  result =
+    ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_end_transaction,transaction)
   return result.consume_into_Sequencei64
 end
 
@@ -2803,7 +2843,8 @@ def self.has_leases(client)
     client = ::FencelockCalls::uniffi_in_range(client, "i64", -2**63, 2**63)
 
 
-  result = ::FencelockCalls.rust_call_with_error(CallFailed,:uniffi_fencelock_uniffi_fn_func_has_leases,client)
+  result =
+    ::FencelockCalls.rust_call_with_error(::FencelockCalls::RustBufferStreamMixin.method(:read_TypeCallFailed),:uniffi_fencelock_uniffi_fn_func_has_leases,client)
   return 1 == result
 end
 
@@ -2818,7 +2859,8 @@ def self.keep_lease(transactions, lease)
     lease = ::FencelockCalls::uniffi_in_range(lease, "i64", -2**63, 2**63)
 
 
-  result = ::FencelockCalls.rust_call_with_error(CallFailed,:uniffi_fencelock_uniffi_fn_func_keep_lease,RustBuffer.alloc_from_Sequencei64(transactions),lease)
+  result =
+    ::FencelockCalls.rust_call_with_error(::FencelockCalls::RustBufferStreamMixin.method(:read_TypeCallFailed),:uniffi_fencelock_uniffi_fn_func_keep_lease,RustBuffer.alloc_from_Sequencei64(transactions),lease)
   return 1 == result
 end
 
@@ -2830,9 +2872,11 @@ def self.transaction_timeout_note(transactions)
     transactions = transactions.map { |v| ::FencelockCalls::uniffi_in_range(v, "i64", -2**63, 2**63) }
     RustBuffer.check_lower_Sequencei64(transactions)
 
-  result = ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_transaction_timeout_note,RustBuffer.alloc_from_Sequencei64(transactions))
+  result =
+    ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_transaction_timeout_note,RustBuffer.alloc_from_Sequencei64(transactions))
   return result.consume_into_string
 end
+
 
 
 

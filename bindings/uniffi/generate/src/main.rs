@@ -34,10 +34,9 @@ fn generate(library: &str, language: TargetLanguage, written: &str) -> Result<St
         languages: vec![language],
         source: library.into(),
         out_dir: folder.clone().try_into()?,
-        config_override: None,
         format: false,
-        crate_filter: None,
         metadata_no_deps: true,
+        ..GenerateOptions::default()
     };
     generate_with_bindgen_paths(options, paths)?;
     let text = fs::read_to_string(folder.join(written))?;

@@ -106,7 +106,15 @@ internal open class ForeignBytes : Structure() {
     class ByValue : ForeignBytes(), Structure.ByValue
 }
 
-// Converter for `&[u8]` / `[ByRef] bytes` arguments.
+// Converter for `&[u8]` / `[ByRef] bytes` AND `&mut [u8]` / `[ByMutRef] bytes`
+// arguments.
+//
+// Both take the identical zero-copy path: a direct `ByteBuffer`'s native
+// address is handed to Rust as a borrow for the duration of the (synchronous)
+// call. For `&mut [u8]` arguments Rust may WRITE through this pointer, and the
+// writes land directly in the caller's `ByteBuffer` — there is no read-only
+// direct-buffer distinction at the JNA layer, so callers that pass a buffer
+// they expect to stay unmodified must not use a `&mut [u8]` function.
 //
 // Only `lower` is valid — zero-copy byte buffers only flow foreign -> Rust,
 // and only in argument position. `lift`, `read`, `write`, and
@@ -116,6 +124,7 @@ internal open class ForeignBytes : Structure() {
 //
 // The provided `ByteBuffer` MUST be direct — only direct buffers have a
 // stable native address that JNA can expose via `getDirectBufferPointer`.
+// Rust borrows [position, limit); position and limit are not changed.
 // The returned `ForeignBytes.ByValue` is only valid for the duration of
 // the FFI call; the Rust side treats it as a borrow.
 internal object FfiConverterByRefBytes : FfiConverter<java.nio.ByteBuffer, ForeignBytes.ByValue> {
@@ -126,7 +135,8 @@ internal object FfiConverterByRefBytes : FfiConverter<java.nio.ByteBuffer, Forei
         fb.len = remaining
         // Zero-length direct buffers: skip getDirectBufferPointer (platform-variable behavior)
         // and pass null. The Rust side treats (null, 0) as &[].
-        fb.data = if (remaining == 0) null else com.sun.jna.Native.getDirectBufferPointer(value)
+        // getDirectBufferPointer ignores position(), so offset the pointer by it.
+        fb.data = if (remaining == 0) null else com.sun.jna.Native.getDirectBufferPointer(value)?.share(value.position().toLong())
         return fb
     }
 
@@ -268,23 +278,71 @@ interface UniffiRustCallStatusErrorHandler<E> {
     fun lift(error_buf: RustBuffer.ByValue): E;
 }
 
+/**
+ * Reusable native memory for the `RustCallStatus` out-parameter of Kotlin -> Rust calls.
+ *
+ * Every FFI function that can fail takes a pointer to a `RustCallStatus`, which Rust writes to
+ * only when the call fails. Passing a `UniffiRustCallStatus` JNA `Structure` for it means
+ * allocating the Structure (and its nested `RustBuffer` and native `Memory`) on every call, and
+ * JNA copying it to and from native memory by reflection before and after the call. That costs
+ * far more than the call itself. Instead, FFI functions take the status as a plain `Pointer` to
+ * this buffer, and a `Structure` is only built when Rust reports an error.
+ *
+ * Rust expects the caller to have set the status to success before the call, and leaves it alone
+ * when the call succeeds. One buffer per thread is enough, even when a call re-enters Rust from a
+ * callback interface on the same thread, as long as whoever reads a failure also resets the
+ * buffer (`takeFailure`). The buffer is then all zeros at every moment except between Rust
+ * writing a failure and the caller reading it, so an inner call's failure can't become the
+ * result of the call it's nested in, and a successful call reads the zeros Rust left untouched.
+ *
+ * Thread safety: each thread has its own buffer (a `ThreadLocal`), and Rust only writes to the
+ * status during the call, on the calling thread, so a buffer is never shared between threads.
+ *
+ * @suppress
+ */
+internal object UniffiRustCallStatusBuffer {
+    private val size: Int = UniffiRustCallStatus().size()
+
+    // Not `ThreadLocal.withInitial`, which needs Android API level 26.
+    private val buffer = object : ThreadLocal<com.sun.jna.Memory>() {
+        override fun initialValue() = com.sun.jna.Memory(size.toLong()).also { it.clear() }
+    }
+
+    // get() is nullable on some platforms (Android) and not on others (JDK).
+    // `!!` ensures it works in both environments.
+    // `get()` never returns a null value since we implement `initialValue()`.
+    fun get(): Pointer = buffer.get()!!
+
+    /** Copy a failed call's status out for the error handlers and reset the buffer to success. */
+    fun takeFailure(buffer: Pointer): UniffiRustCallStatus {
+        val status = UniffiRustCallStatus()
+        status.pointer.write(0, buffer.getByteArray(0, size), 0, size)
+        status.read()
+        buffer.setByte(0, UNIFFI_CALL_SUCCESS)
+        return status
+    }
+}
+
 // Helpers for calling Rust
 // In practice we usually need to be synchronized to call this safely, so it doesn't
 // synchronize itself
 
 // Call a rust function that returns a Result<>.  Pass in the Error class companion that corresponds to the Err
-private inline fun <U, E: kotlin.Exception> uniffiRustCallWithError(errorHandler: UniffiRustCallStatusErrorHandler<E>, callback: (UniffiRustCallStatus) -> U): U {
-    var status = UniffiRustCallStatus()
+//
+// `callback` receives a pointer to the `RustCallStatus` to pass to the FFI function.
+private inline fun <U, E: kotlin.Exception> uniffiRustCallWithError(errorHandler: UniffiRustCallStatusErrorHandler<E>, callback: (Pointer) -> U): U {
+    val status = UniffiRustCallStatusBuffer.get()
     val return_value = callback(status)
-    uniffiCheckCallStatus(errorHandler, status)
+    // `code` is the first field, a single byte.
+    if (status.getByte(0) != UNIFFI_CALL_SUCCESS) {
+        uniffiHandleCallError(errorHandler, UniffiRustCallStatusBuffer.takeFailure(status))
+    }
     return return_value
 }
 
-// Check UniffiRustCallStatus and throw an error if the call wasn't successful
-private fun<E: kotlin.Exception> uniffiCheckCallStatus(errorHandler: UniffiRustCallStatusErrorHandler<E>, status: UniffiRustCallStatus) {
-    if (status.isSuccess()) {
-        return
-    } else if (status.isError()) {
+// Throw the exception for a failed call's UniffiRustCallStatus
+private fun<E: kotlin.Exception> uniffiHandleCallError(errorHandler: UniffiRustCallStatusErrorHandler<E>, status: UniffiRustCallStatus): Nothing {
+    if (status.isError()) {
         throw errorHandler.lift(status.error_buf)
     } else if (status.isPanic()) {
         // when the rust code sees a panic, it tries to construct a rustbuffer
@@ -296,7 +354,7 @@ private fun<E: kotlin.Exception> uniffiCheckCallStatus(errorHandler: UniffiRustC
             throw InternalException("Rust panic")
         }
     } else {
-        throw InternalException("Unknown rust call status: $status.code")
+        throw InternalException("Unknown rust call status: ${status.code}")
     }
 }
 
@@ -313,7 +371,7 @@ object UniffiNullRustCallStatusErrorHandler: UniffiRustCallStatusErrorHandler<In
 }
 
 // Call a rust function that returns a plain value
-private inline fun <U> uniffiRustCall(callback: (UniffiRustCallStatus) -> U): U {
+private inline fun <U> uniffiRustCall(callback: (Pointer) -> U): U {
     return uniffiRustCallWithError(UniffiNullRustCallStatusErrorHandler, callback)
 }
 
@@ -324,7 +382,7 @@ internal inline fun<T> uniffiTraitInterfaceCall(
 ) {
     try {
         writeReturn(makeCall())
-    } catch(e: kotlin.Exception) {
+    } catch(e: kotlin.Throwable) {
         val err = try { e.stackTraceToString() } catch(_: Throwable) { "" }
         callStatus.code = UNIFFI_CALL_UNEXPECTED_ERROR
         callStatus.error_buf = FfiConverterString.lower(err)
@@ -339,7 +397,7 @@ internal inline fun<T, reified E: Throwable> uniffiTraitInterfaceCallWithError(
 ) {
     try {
         writeReturn(makeCall())
-    } catch(e: kotlin.Exception) {
+    } catch(e: kotlin.Throwable) {
         if (e is E) {
             callStatus.code = UNIFFI_CALL_ERROR
             callStatus.error_buf = lowerError(e)
@@ -740,27 +798,28 @@ internal object UniffiLib {
 
     init {
         Native.register(UniffiLib::class.java, findLibraryName(componentName = "fencelock_calls"))
+        uniffiEnsureInitialized()
 
     }
 
     internal fun ensureInitialized() = Unit
-    external fun uniffi_fencelock_uniffi_fn_func_detached_name(`text`: RustBuffer.ByValue,uniffi_out_err: UniffiRustCallStatus,
+    external fun uniffi_fencelock_uniffi_fn_func_detached_name(`text`: RustBuffer.ByValue,uniffi_out_err: Pointer,
     ): RustBuffer.ByValue
     external fun uniffi_fencelock_uniffi_fn_func_close(`client`: Long,`grace`: RustBuffer.ByValue,
     ): Long
-    external fun uniffi_fencelock_uniffi_fn_func_close_at_end(uniffi_out_err: UniffiRustCallStatus,
+    external fun uniffi_fencelock_uniffi_fn_func_close_at_end(uniffi_out_err: Pointer,
     ): Unit
     external fun uniffi_fencelock_uniffi_fn_func_connect(`url`: RustBuffer.ByValue,`settings`: RustBuffer.ByValue,
     ): Long
-    external fun uniffi_fencelock_uniffi_fn_func_default_ttl(`client`: Long,uniffi_out_err: UniffiRustCallStatus,
+    external fun uniffi_fencelock_uniffi_fn_func_default_ttl(`client`: Long,uniffi_out_err: Pointer,
     ): Long
     external fun uniffi_fencelock_uniffi_fn_func_force_release(`client`: Long,`name`: RustBuffer.ByValue,
     ): Long
-    external fun uniffi_fencelock_uniffi_fn_func_error_name(`code`: Int,uniffi_out_err: UniffiRustCallStatus,
+    external fun uniffi_fencelock_uniffi_fn_func_error_name(`code`: Int,uniffi_out_err: Pointer,
     ): RustBuffer.ByValue
-    external fun uniffi_fencelock_uniffi_fn_func_released_before(`lock`: RustBuffer.ByValue,uniffi_out_err: UniffiRustCallStatus,
+    external fun uniffi_fencelock_uniffi_fn_func_released_before(`lock`: RustBuffer.ByValue,uniffi_out_err: Pointer,
     ): RustBuffer.ByValue
-    external fun uniffi_fencelock_uniffi_fn_func_take_error(`error`: Long,uniffi_out_err: UniffiRustCallStatus,
+    external fun uniffi_fencelock_uniffi_fn_func_take_error(`error`: Long,uniffi_out_err: Pointer,
     ): RustBuffer.ByValue
     external fun uniffi_fencelock_uniffi_fn_func_await_change(`client`: Long,`name`: RustBuffer.ByValue,`known`: RustBuffer.ByValue,
     ): Long
@@ -768,37 +827,37 @@ internal object UniffiLib {
     ): Long
     external fun uniffi_fencelock_uniffi_fn_func_list_locks(`client`: Long,`pattern`: RustBuffer.ByValue,`limit`: Long,
     ): Long
-    external fun uniffi_fencelock_uniffi_fn_func_keep_measurements(`isOn`: Byte,uniffi_out_err: UniffiRustCallStatus,
+    external fun uniffi_fencelock_uniffi_fn_func_keep_measurements(`isOn`: Byte,uniffi_out_err: Pointer,
     ): Unit
-    external fun uniffi_fencelock_uniffi_fn_func_library_version(uniffi_out_err: UniffiRustCallStatus,
+    external fun uniffi_fencelock_uniffi_fn_func_library_version(uniffi_out_err: Pointer,
     ): RustBuffer.ByValue
-    external fun uniffi_fencelock_uniffi_fn_func_list_instruments(uniffi_out_err: UniffiRustCallStatus,
+    external fun uniffi_fencelock_uniffi_fn_func_list_instruments(uniffi_out_err: Pointer,
     ): RustBuffer.ByValue
-    external fun uniffi_fencelock_uniffi_fn_func_take_measurements(uniffi_out_err: UniffiRustCallStatus,
+    external fun uniffi_fencelock_uniffi_fn_func_take_measurements(uniffi_out_err: Pointer,
     ): RustBuffer.ByValue
-    external fun uniffi_fencelock_uniffi_fn_func_keep_options(`options`: RustBuffer.ByValue,uniffi_out_err: UniffiRustCallStatus,
+    external fun uniffi_fencelock_uniffi_fn_func_keep_options(`options`: RustBuffer.ByValue,uniffi_out_err: Pointer,
     ): Long
-    external fun uniffi_fencelock_uniffi_fn_func_acquire_in_transaction(`transactions`: RustBuffer.ByValue,`client`: Long,`name`: RustBuffer.ByValue,`options`: Long,uniffi_out_err: UniffiRustCallStatus,
+    external fun uniffi_fencelock_uniffi_fn_func_acquire_in_transaction(`transactions`: RustBuffer.ByValue,`client`: Long,`name`: RustBuffer.ByValue,`options`: Long,uniffi_out_err: Pointer,
     ): RustBuffer.ByValue
-    external fun uniffi_fencelock_uniffi_fn_func_begin_transaction(uniffi_out_err: UniffiRustCallStatus,
+    external fun uniffi_fencelock_uniffi_fn_func_begin_transaction(uniffi_out_err: Pointer,
     ): Long
     external fun uniffi_fencelock_uniffi_fn_func_check_transaction(`transaction`: Long,
     ): Long
-    external fun uniffi_fencelock_uniffi_fn_func_end_transaction(`transaction`: Long,uniffi_out_err: UniffiRustCallStatus,
+    external fun uniffi_fencelock_uniffi_fn_func_end_transaction(`transaction`: Long,uniffi_out_err: Pointer,
     ): RustBuffer.ByValue
-    external fun uniffi_fencelock_uniffi_fn_func_has_leases(`client`: Long,uniffi_out_err: UniffiRustCallStatus,
+    external fun uniffi_fencelock_uniffi_fn_func_has_leases(`client`: Long,uniffi_out_err: Pointer,
     ): Byte
-    external fun uniffi_fencelock_uniffi_fn_func_keep_lease(`transactions`: RustBuffer.ByValue,`lease`: Long,uniffi_out_err: UniffiRustCallStatus,
+    external fun uniffi_fencelock_uniffi_fn_func_keep_lease(`transactions`: RustBuffer.ByValue,`lease`: Long,uniffi_out_err: Pointer,
     ): Byte
-    external fun uniffi_fencelock_uniffi_fn_func_transaction_timeout_note(`transactions`: RustBuffer.ByValue,uniffi_out_err: UniffiRustCallStatus,
+    external fun uniffi_fencelock_uniffi_fn_func_transaction_timeout_note(`transactions`: RustBuffer.ByValue,uniffi_out_err: Pointer,
     ): RustBuffer.ByValue
-    external fun ffi_fencelock_uniffi_rustbuffer_alloc(`size`: Long,uniffi_out_err: UniffiRustCallStatus,
+    external fun ffi_fencelock_uniffi_rustbuffer_alloc(`size`: Long,uniffi_out_err: Pointer,
     ): RustBuffer.ByValue
-    external fun ffi_fencelock_uniffi_rustbuffer_from_bytes(`bytes`: ForeignBytes.ByValue,uniffi_out_err: UniffiRustCallStatus,
+    external fun ffi_fencelock_uniffi_rustbuffer_from_bytes(`bytes`: ForeignBytes.ByValue,uniffi_out_err: Pointer,
     ): RustBuffer.ByValue
-    external fun ffi_fencelock_uniffi_rustbuffer_free(`buf`: RustBuffer.ByValue,uniffi_out_err: UniffiRustCallStatus,
+    external fun ffi_fencelock_uniffi_rustbuffer_free(`buf`: RustBuffer.ByValue,uniffi_out_err: Pointer,
     ): Unit
-    external fun ffi_fencelock_uniffi_rustbuffer_reserve(`buf`: RustBuffer.ByValue,`additional`: Long,uniffi_out_err: UniffiRustCallStatus,
+    external fun ffi_fencelock_uniffi_rustbuffer_reserve(`buf`: RustBuffer.ByValue,`additional`: Long,uniffi_out_err: Pointer,
     ): RustBuffer.ByValue
     external fun ffi_fencelock_uniffi_rust_future_poll_u8(`handle`: Long,`callback`: UniffiRustFutureContinuationCallback,`callbackData`: Long,
     ): Unit
@@ -806,7 +865,7 @@ internal object UniffiLib {
     ): Unit
     external fun ffi_fencelock_uniffi_rust_future_free_u8(`handle`: Long,
     ): Unit
-    external fun ffi_fencelock_uniffi_rust_future_complete_u8(`handle`: Long,uniffi_out_err: UniffiRustCallStatus,
+    external fun ffi_fencelock_uniffi_rust_future_complete_u8(`handle`: Long,uniffi_out_err: Pointer,
     ): Int
     external fun ffi_fencelock_uniffi_rust_future_poll_i8(`handle`: Long,`callback`: UniffiRustFutureContinuationCallback,`callbackData`: Long,
     ): Unit
@@ -814,7 +873,7 @@ internal object UniffiLib {
     ): Unit
     external fun ffi_fencelock_uniffi_rust_future_free_i8(`handle`: Long,
     ): Unit
-    external fun ffi_fencelock_uniffi_rust_future_complete_i8(`handle`: Long,uniffi_out_err: UniffiRustCallStatus,
+    external fun ffi_fencelock_uniffi_rust_future_complete_i8(`handle`: Long,uniffi_out_err: Pointer,
     ): Byte
     external fun ffi_fencelock_uniffi_rust_future_poll_u16(`handle`: Long,`callback`: UniffiRustFutureContinuationCallback,`callbackData`: Long,
     ): Unit
@@ -822,7 +881,7 @@ internal object UniffiLib {
     ): Unit
     external fun ffi_fencelock_uniffi_rust_future_free_u16(`handle`: Long,
     ): Unit
-    external fun ffi_fencelock_uniffi_rust_future_complete_u16(`handle`: Long,uniffi_out_err: UniffiRustCallStatus,
+    external fun ffi_fencelock_uniffi_rust_future_complete_u16(`handle`: Long,uniffi_out_err: Pointer,
     ): Int
     external fun ffi_fencelock_uniffi_rust_future_poll_i16(`handle`: Long,`callback`: UniffiRustFutureContinuationCallback,`callbackData`: Long,
     ): Unit
@@ -830,7 +889,7 @@ internal object UniffiLib {
     ): Unit
     external fun ffi_fencelock_uniffi_rust_future_free_i16(`handle`: Long,
     ): Unit
-    external fun ffi_fencelock_uniffi_rust_future_complete_i16(`handle`: Long,uniffi_out_err: UniffiRustCallStatus,
+    external fun ffi_fencelock_uniffi_rust_future_complete_i16(`handle`: Long,uniffi_out_err: Pointer,
     ): Short
     external fun ffi_fencelock_uniffi_rust_future_poll_u32(`handle`: Long,`callback`: UniffiRustFutureContinuationCallback,`callbackData`: Long,
     ): Unit
@@ -838,7 +897,7 @@ internal object UniffiLib {
     ): Unit
     external fun ffi_fencelock_uniffi_rust_future_free_u32(`handle`: Long,
     ): Unit
-    external fun ffi_fencelock_uniffi_rust_future_complete_u32(`handle`: Long,uniffi_out_err: UniffiRustCallStatus,
+    external fun ffi_fencelock_uniffi_rust_future_complete_u32(`handle`: Long,uniffi_out_err: Pointer,
     ): Int
     external fun ffi_fencelock_uniffi_rust_future_poll_i32(`handle`: Long,`callback`: UniffiRustFutureContinuationCallback,`callbackData`: Long,
     ): Unit
@@ -846,7 +905,7 @@ internal object UniffiLib {
     ): Unit
     external fun ffi_fencelock_uniffi_rust_future_free_i32(`handle`: Long,
     ): Unit
-    external fun ffi_fencelock_uniffi_rust_future_complete_i32(`handle`: Long,uniffi_out_err: UniffiRustCallStatus,
+    external fun ffi_fencelock_uniffi_rust_future_complete_i32(`handle`: Long,uniffi_out_err: Pointer,
     ): Int
     external fun ffi_fencelock_uniffi_rust_future_poll_u64(`handle`: Long,`callback`: UniffiRustFutureContinuationCallback,`callbackData`: Long,
     ): Unit
@@ -854,7 +913,7 @@ internal object UniffiLib {
     ): Unit
     external fun ffi_fencelock_uniffi_rust_future_free_u64(`handle`: Long,
     ): Unit
-    external fun ffi_fencelock_uniffi_rust_future_complete_u64(`handle`: Long,uniffi_out_err: UniffiRustCallStatus,
+    external fun ffi_fencelock_uniffi_rust_future_complete_u64(`handle`: Long,uniffi_out_err: Pointer,
     ): Long
     external fun ffi_fencelock_uniffi_rust_future_poll_i64(`handle`: Long,`callback`: UniffiRustFutureContinuationCallback,`callbackData`: Long,
     ): Unit
@@ -862,7 +921,7 @@ internal object UniffiLib {
     ): Unit
     external fun ffi_fencelock_uniffi_rust_future_free_i64(`handle`: Long,
     ): Unit
-    external fun ffi_fencelock_uniffi_rust_future_complete_i64(`handle`: Long,uniffi_out_err: UniffiRustCallStatus,
+    external fun ffi_fencelock_uniffi_rust_future_complete_i64(`handle`: Long,uniffi_out_err: Pointer,
     ): Long
     external fun ffi_fencelock_uniffi_rust_future_poll_f32(`handle`: Long,`callback`: UniffiRustFutureContinuationCallback,`callbackData`: Long,
     ): Unit
@@ -870,7 +929,7 @@ internal object UniffiLib {
     ): Unit
     external fun ffi_fencelock_uniffi_rust_future_free_f32(`handle`: Long,
     ): Unit
-    external fun ffi_fencelock_uniffi_rust_future_complete_f32(`handle`: Long,uniffi_out_err: UniffiRustCallStatus,
+    external fun ffi_fencelock_uniffi_rust_future_complete_f32(`handle`: Long,uniffi_out_err: Pointer,
     ): Float
     external fun ffi_fencelock_uniffi_rust_future_poll_f64(`handle`: Long,`callback`: UniffiRustFutureContinuationCallback,`callbackData`: Long,
     ): Unit
@@ -878,7 +937,7 @@ internal object UniffiLib {
     ): Unit
     external fun ffi_fencelock_uniffi_rust_future_free_f64(`handle`: Long,
     ): Unit
-    external fun ffi_fencelock_uniffi_rust_future_complete_f64(`handle`: Long,uniffi_out_err: UniffiRustCallStatus,
+    external fun ffi_fencelock_uniffi_rust_future_complete_f64(`handle`: Long,uniffi_out_err: Pointer,
     ): Double
     external fun ffi_fencelock_uniffi_rust_future_poll_rust_buffer(`handle`: Long,`callback`: UniffiRustFutureContinuationCallback,`callbackData`: Long,
     ): Unit
@@ -886,7 +945,7 @@ internal object UniffiLib {
     ): Unit
     external fun ffi_fencelock_uniffi_rust_future_free_rust_buffer(`handle`: Long,
     ): Unit
-    external fun ffi_fencelock_uniffi_rust_future_complete_rust_buffer(`handle`: Long,uniffi_out_err: UniffiRustCallStatus,
+    external fun ffi_fencelock_uniffi_rust_future_complete_rust_buffer(`handle`: Long,uniffi_out_err: Pointer,
     ): RustBuffer.ByValue
     external fun ffi_fencelock_uniffi_rust_future_poll_void(`handle`: Long,`callback`: UniffiRustFutureContinuationCallback,`callbackData`: Long,
     ): Unit
@@ -894,7 +953,7 @@ internal object UniffiLib {
     ): Unit
     external fun ffi_fencelock_uniffi_rust_future_free_void(`handle`: Long,
     ): Unit
-    external fun ffi_fencelock_uniffi_rust_future_complete_void(`handle`: Long,uniffi_out_err: UniffiRustCallStatus,
+    external fun ffi_fencelock_uniffi_rust_future_complete_void(`handle`: Long,uniffi_out_err: Pointer,
     ): Unit
 
 
@@ -902,7 +961,7 @@ internal object UniffiLib {
 
 private fun uniffiCheckContractApiVersion(lib: IntegrityCheckingUniffiLib) {
     // Get the bindings contract version from our ComponentInterface
-    val bindings_contract_version = 30
+    val bindings_contract_version = 33
     // Get the scaffolding contract version by calling the into the dylib
     val scaffolding_contract_version = lib.ffi_fencelock_uniffi_uniffi_contract_version()
     if (bindings_contract_version != scaffolding_contract_version) {
@@ -911,76 +970,76 @@ private fun uniffiCheckContractApiVersion(lib: IntegrityCheckingUniffiLib) {
 }
 @Suppress("UNUSED_PARAMETER")
 private fun uniffiCheckApiChecksums(lib: IntegrityCheckingUniffiLib) {
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_detached_name() and 0xFFFF) != 48536) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_detached_name() and 0xFFFF) != 30012) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_close() and 0xFFFF) != 20274) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_close() and 0xFFFF) != 15638) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_close_at_end() and 0xFFFF) != 6287) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_close_at_end() and 0xFFFF) != 19808) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_connect() and 0xFFFF) != 42843) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_connect() and 0xFFFF) != 17715) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_default_ttl() and 0xFFFF) != 55239) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_default_ttl() and 0xFFFF) != 65007) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_force_release() and 0xFFFF) != 65184) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_force_release() and 0xFFFF) != 54250) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_error_name() and 0xFFFF) != 64024) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_error_name() and 0xFFFF) != 25242) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_released_before() and 0xFFFF) != 22202) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_released_before() and 0xFFFF) != 21823) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_take_error() and 0xFFFF) != 63914) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_take_error() and 0xFFFF) != 47084) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_await_change() and 0xFFFF) != 33996) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_await_change() and 0xFFFF) != 191) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_inspect() and 0xFFFF) != 26005) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_inspect() and 0xFFFF) != 1697) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_list_locks() and 0xFFFF) != 36121) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_list_locks() and 0xFFFF) != 15636) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_keep_measurements() and 0xFFFF) != 9250) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_keep_measurements() and 0xFFFF) != 27248) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_library_version() and 0xFFFF) != 26547) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_library_version() and 0xFFFF) != 10018) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_list_instruments() and 0xFFFF) != 5777) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_list_instruments() and 0xFFFF) != 37458) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_take_measurements() and 0xFFFF) != 24426) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_take_measurements() and 0xFFFF) != 10241) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_keep_options() and 0xFFFF) != 3592) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_keep_options() and 0xFFFF) != 64745) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_acquire_in_transaction() and 0xFFFF) != 37489) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_acquire_in_transaction() and 0xFFFF) != 56791) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_begin_transaction() and 0xFFFF) != 39455) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_begin_transaction() and 0xFFFF) != 57866) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_check_transaction() and 0xFFFF) != 1701) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_check_transaction() and 0xFFFF) != 42626) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_end_transaction() and 0xFFFF) != 10756) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_end_transaction() and 0xFFFF) != 37348) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_has_leases() and 0xFFFF) != 22597) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_has_leases() and 0xFFFF) != 16991) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_keep_lease() and 0xFFFF) != 32245) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_keep_lease() and 0xFFFF) != 30825) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_transaction_timeout_note() and 0xFFFF) != 14951) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_transaction_timeout_note() and 0xFFFF) != 1514) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
 }
@@ -1013,7 +1072,8 @@ internal object uniffiRustFutureContinuationCallbackImpl: UniffiRustFutureContin
 internal suspend fun<T, F, E: kotlin.Exception> uniffiRustCallAsync(
     rustFuture: Long,
     pollFunc: (Long, UniffiRustFutureContinuationCallback, Long) -> Unit,
-    completeFunc: (Long, UniffiRustCallStatus) -> F,
+    // Takes a pointer to the call status, see `UniffiRustCallStatusBuffer`.
+    completeFunc: (Long, Pointer) -> F,
     freeFunc: (Long) -> Unit,
     liftFunc: (F) -> T,
     errorHandler: UniffiRustCallStatusErrorHandler<E>
@@ -1029,6 +1089,9 @@ internal suspend fun<T, F, E: kotlin.Exception> uniffiRustCallAsync(
             }
         } while (pollResult != UNIFFI_RUST_FUTURE_POLL_READY);
 
+        // Polling takes no call status. Completing does, and runs on whichever thread resumed
+        // this coroutine. That's fine: the call doesn't suspend, so it acquires and releases a
+        // status buffer of that thread around a single synchronous FFI call.
         return liftFunc(
             uniffiRustCallWithError(errorHandler, { status -> completeFunc(rustFuture, status) })
         )
