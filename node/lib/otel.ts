@@ -105,7 +105,7 @@ export class FencelockInstrumentation {
 
     /** Sets the provider for metrics. The global provider is ignored, as `registerInstrumentations` passes it by default. */
     setMeterProvider(meterProvider: MeterProvider): void {
-        if (meterProvider === metrics.getMeterProvider() || isPlaceholder(meterProvider)) {
+        if (meterProvider === metrics.getMeterProvider() || isMeterPlaceholder(meterProvider)) {
             this.#updateMeterProvider();
         } else {
             this.setConfig({ ...this.#config, meterProvider });
@@ -114,7 +114,7 @@ export class FencelockInstrumentation {
 
     /** Sets the provider for spans. The global provider is ignored, as `registerInstrumentations` passes it by default. */
     setTracerProvider(tracerProvider: TracerProvider): void {
-        if (tracerProvider !== trace.getTracerProvider()) {
+        if (tracerProvider !== trace.getTracerProvider() && !isTracerPlaceholder(tracerProvider)) {
             this.setConfig({ ...this.#config, tracerProvider });
         }
     }
@@ -160,8 +160,13 @@ export class FencelockInstrumentation {
  * Whether a provider is the placeholder for a global one that is not set yet, which has one meter for all scopes. Comparing identity
  * would not work, as the API has had separate copies for ES modules and CommonJS since version 1.10.
  */
-function isPlaceholder(provider: MeterProvider): boolean {
+function isMeterPlaceholder(provider: MeterProvider): boolean {
     return provider.getMeter(SCOPE, VERSION) === provider.getMeter(SCOPE);
+}
+
+/** Whether a provider is the placeholder for a global one that is not set yet, in any copy of the API: a proxy without a target. */
+function isTracerPlaceholder(provider: TracerProvider & { getDelegateTracer?(name: string): unknown }): boolean {
+    return provider.getDelegateTracer !== undefined && provider.getDelegateTracer(SCOPE) === undefined;
 }
 
 function endSpan(span: Span, { outcome }: AcquireMessage, lease: Lease | null): void {
