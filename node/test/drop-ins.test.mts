@@ -184,12 +184,12 @@ test("a test double fails only on first use", async (t) => {
         const [five, sesame] = [new Redlock([double]), new Sesame([double], { db: 1 })];
         const [four, mutex] = [new Redlock4([double]), new Mutex(double, "l")];
         for (const use of [
-            five.acquire(["l"], LONG_TTL),
-            sesame.acquire(["l"], LONG_TTL),
-            four.lock("l", LONG_TTL),
-            mutex.acquire(),
+            () => five.acquire(["l"], LONG_TTL),
+            () => sesame.acquire(["l"], LONG_TTL),
+            () => four.lock("l", LONG_TTL),
+            () => mutex.acquire(),
         ]) {
-            await assert.rejects(use, { name: "InvalidArgumentError", message: /ioredis/ });
+            await assert.rejects(use(), { name: "InvalidArgumentError", message: /ioredis/ });
         }
     }
 });

@@ -10,6 +10,7 @@ import { Mutex, Semaphore } from "fencelock/redis-semaphore";
 import Redlock, { Redlock as Sesame } from "fencelock/redlock";
 import Redlock4 from "fencelock/redlock4";
 import { type Command, Redis, type RedisOptions } from "ioredis";
+import { Valkey } from "iovalkey";
 import { createClient } from "redis";
 import { eventually, LONG_TTL, LONG_WAIT, PATIENT, run, type Server, serve, server, startServer } from "./server.mjs";
 
@@ -50,6 +51,14 @@ async function open(t: TestContext, options: RedisOptions = {}): Promise<Redis> 
     return redis;
 }
 
+/** Opens iovalkey, which records neither a raw `SELECT` nor the refusal of a `select()`. Nor do ioredis 4 to 6.0. */
+async function openValkey(t: TestContext, options: RedisOptions = {}): Promise<Redis> {
+    const redis = new Valkey({ host: "127.0.0.1", port: server.port, ...options } as object);
+    t.after(() => redis.disconnect());
+    await redis.ping();
+    return redis as never;
+}
+
 async function openNodeRedis(t: TestContext): Promise<NodeRedis> {
     const redis = await createClient({ url: server.url }).connect();
     t.after(() => redis.destroy());
@@ -79,8 +88,14 @@ for (const [kind, acquire] of Object.entries(DROP_INS)) {
 
     test(`${kind} follows the database that ioredis records`, async (t) => {
         const redis = await open(t);
-        for (const database of [3, 0]) {
-            await redis.select(database);
+        for (const [database, select] of [
+            [3, () => redis.select(3)],
+            [4, () => redis.call("SELECT", 4)],
+            [4, () => assert.rejects(redis.select(99))],
+            [5, () => redis.pipeline().call("SELECT", 5).exec()],
+            [0, () => redis.select(0)],
+        ] as const) {
+            await select();
             const release = await acquire(redis, name);
             assert.ok(await isIn(database, `mutex:${name}`));
             await release();
@@ -93,8 +108,8 @@ for (const [kind, acquire] of Object.entries(DROP_INS)) {
             (t: TestContext) => Promise<unknown>,
             (redis: Redis & NodeRedis, to: number) => Promise<unknown>,
         ][] = [
-            [open, (redis: Redis, to) => redis.call("SELECT", to)],
-            [open, (redis: Redis, to) => redis.pipeline().call("SELECT", to).exec()],
+            [openValkey, (redis: Redis, to) => redis.call("SELECT", to)],
+            [openValkey, (redis: Redis, to) => redis.pipeline().call("SELECT", to).exec()],
             [openNodeRedis, (redis: NodeRedis, to) => redis.select(to)],
             [openNodeRedis, (redis: NodeRedis, to) => redis.sendCommand(["SELECT", `${to}`])],
             [openNodeRedis, (redis: NodeRedis, to) => redis.withTypeMapping({}).select(to)],
@@ -115,7 +130,7 @@ for (const [kind, acquire] of Object.entries(DROP_INS)) {
 
     test(`${kind} refuses a selection by a client with its own method`, async (t) => {
         for (const method of ["sendCommand", "evalsha"] as const) {
-            const redis = await open(t);
+            const redis = await openValkey(t);
             t.mock.method(redis, method);
             await (await acquire(redis, name))();
             await redis.call("SELECT", 4);
@@ -124,7 +139,7 @@ for (const [kind, acquire] of Object.entries(DROP_INS)) {
     });
 
     test(`${kind} does not lock after a select() that the server has refused`, async (t) => {
-        const redis = await open(t);
+        const redis = await openValkey(t);
         await assert.rejects(redis.select(99));
         await assert.rejects(acquire(redis, name));
         assert.equal(await isIn(0, `mutex:${name}`), false);
@@ -134,7 +149,7 @@ for (const [kind, acquire] of Object.entries(DROP_INS)) {
         for (const commands of ["+@all", "+@all -client|info"]) {
             const username = `exact-${name}`;
             await server.command(`ACL SETUSER ${username} on >secret ~mutex:${name} ~{mutex:${name}* &* ${commands}`);
-            const redis = await open(t, { username, password: "secret" });
+            const redis = await openValkey(t, { username, password: "secret" });
             await (await acquire(redis, name))();
             await redis.call("SELECT", 3);
             await assert.rejects(acquire(redis, name), REFUSED);
@@ -142,7 +157,7 @@ for (const [kind, acquire] of Object.entries(DROP_INS)) {
     });
 
     test(`${kind} waits for the answer of a busy client`, async (t) => {
-        const redis = await open(t);
+        const redis = await openValkey(t);
         await redis.call("SELECT", 3);
         // The client stays busy for longer than a check with a time limit of its own would wait.
         const popped = redis.blpop("nothing", kind === "redlock" ? 2.5 : 0.4);
@@ -309,7 +324,7 @@ test("a spy on the class's sendCommand shows on its client", async (t) => {
 });
 
 test("a client that can't be watched is checked at each acquire", async (t) => {
-    const base = await open(t);
+    const base = await openValkey(t);
     const derived: unknown = Object.create(base);
     await lockOnce(derived, "unwatched");
     await base.call("SELECT", 3);
@@ -323,7 +338,7 @@ test("a client that can't be watched is checked at each acquire", async (t) => {
 });
 
 test("a wrapped client is checked again after a raw SELECT", async (t) => {
-    const redis = await open(t);
+    const redis = await openValkey(t);
     const wrapper = { redis, eval: redis.eval.bind(redis), evalsha: redis.evalsha.bind(redis) };
     await lockOnce(wrapper, "wrapped");
     await redis.call("SELECT", 4);
@@ -443,9 +458,9 @@ test("the check does not connect a lazy client", async () => {
 test("connect and DistributedLock refuse a client that has selected a database", async (t) => {
     await server.command("ACL SETUSER no-info on >secret ~* &* +@all -client|info");
     const nodeRedis = await openNodeRedis(t);
-    const [ioredis, limited] = [await open(t), await open(t, { username: "no-info", password: "secret" })];
-    await Promise.all([nodeRedis.select(4), ioredis.call("SELECT", 4), limited.call("SELECT", 4)]);
-    for (const redis of [nodeRedis, ioredis, limited]) {
+    const [valkey, limited] = [await openValkey(t), await openValkey(t, { username: "no-info", password: "secret" })];
+    await Promise.all([nodeRedis.select(4), valkey.call("SELECT", 4), limited.call("SELECT", 4)]);
+    for (const redis of [nodeRedis, valkey, limited]) {
         await assert.rejects(connect(redis, PATIENT), REFUSED);
         await assert.rejects(new DistributedLock("selected", { client: redis }).acquire(), REFUSED);
     }
@@ -461,7 +476,7 @@ test("connect and DistributedLock refuse a client that has selected a database",
 
 test("a blocked client gets no lock before it has told its database", async (t) => {
     const [selected, plain] = [await openNodeRedis(t), await openNodeRedis(t)];
-    const impatient = await open(t, { commandTimeout: 500 });
+    const impatient = await openValkey(t, { commandTimeout: 500 });
     await Promise.all([selected.select(4), impatient.call("SELECT", 4)]);
     const blocked = [selected.blPop("jobs", 0), plain.blPop("jobs", 0)];
     impatient.blpop("jobs", 0).catch(() => undefined);
