@@ -113,5 +113,8 @@ def test_the_packages_own_annotations_can_be_read() -> None:
             elif issubclass(kind, type | FunctionType) and member.__module__ == module:
                 read(member, module)
 
+    # The first two import libraries that are not installed, and the last needs Django's settings.
+    left_out = ("fencelock.celery.once", "fencelock.celery.singleton", "fencelock.django.valkey")
     for found in pkgutil.walk_packages(fencelock.__path__, "fencelock."):
-        read(importlib.import_module(found.name), found.name)
+        if found.name not in left_out:
+            read(importlib.import_module(found.name), found.name)

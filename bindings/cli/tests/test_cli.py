@@ -97,7 +97,8 @@ def test_a_timeout_in_the_url_is_refused_with_the_commands_options() -> None:
 
 def test_a_loss_that_only_the_release_finds_names_no_call_of_the_library() -> None:
     # The file store tells no holder of a row that is deleted behind its back.
-    delete = "import sqlite3; sqlite3.connect('locks', 60).executescript('DELETE FROM lock')"
+    connect = "import sqlite3; sqlite3.connect('locks', timeout=60)"
+    delete = f"{connect}.executescript('DELETE FROM lock')"
     done = fencelock("run", "x", "--ttl", "5m", "--", sys.executable, "-c", delete)
     assert done.returncode == 76, done.stderr
     assert "released by force," in done.stderr
