@@ -1,31 +1,28 @@
-import { PrismaPg } from "@prisma/adapter-pg";
+import postgres from "@prisma/orm-postgres/runtime";
+import { contractFromJson } from "@prisma/orm-postgres/static";
 import { connect } from "fencelock";
-import { Prisma, PrismaClient } from "./generated/index.js";
+import { Pool } from "pg";
+import schema from "./schema.json" with { type: "json" };
 import { serve } from "./serving.mjs";
 
-const url = `${process.env.DATABASE_URL}?schema=public&connection_limit=2`;
-const locks = await connect(url);
-const prisma = new PrismaClient({
-    adapter: new PrismaPg({ connectionString: url, maxUses: 1 }),
-    // The test holds transactions up, and a busy machine must not end them.
-    transactionOptions: { maxWait: 60_000, timeout: 60_000 },
-});
+const locks = await connect(process.env.DATABASE_URL);
+const pool = new Pool({ connectionString: process.env.DATABASE_URL, maxUses: 1 });
+const db = postgres({ contract: contractFromJson(schema), pg: pool });
 
 async function request() {
-    const invoice = await prisma.invoice.findUniqueOrThrow({ where: { id: 17 } });
+    const invoice = await db.orm.public.Invoice.firstOrThrow({ id: 17 });
     const lease = await locks.lock("invoice-17").acquire();
     try {
-        await prisma.$transaction(async (tx) => {
-            const invoice = await tx.invoice.findUniqueOrThrow({ where: { id: 17 } });
-            await tx.invoice.update({ where: { id: 17 }, data: { total: invoice.total + 5 } });
-            await tx.$queryRaw`SELECT fencelock.check(${lease.name}, ${lease.fence}::bigint)`;
+        await db.transaction(async (tx) => {
+            const invoice = await tx.orm.public.Invoice.firstOrThrow({ id: 17 });
+            await tx.orm.public.Invoice.where({ id: 17 }).updateFirst({ total: invoice.total + 5 });
+            const check = tx.raw.sql`SELECT fencelock.check(${lease.name}, ${BigInt(lease.fence)})`;
+            await tx.execute(check.affectedCount().build());
         });
     } finally {
         await lease.release().catch(() => {});
     }
 }
 
-await serve(request, (error) =>
-    error instanceof Prisma.PrismaClientKnownRequestError ? error.meta.driverAdapterError.cause.originalCode : null,
-);
-await Promise.all([locks.close(), prisma.$disconnect()]);
+await serve(request, (error) => error.sqlState);
+await Promise.all([locks.close(), pool.end()]);

@@ -3,15 +3,15 @@
 
 # The argument of the next two functions is a checksum of the files that they read.
 
-# node-postgres and Prisma in `$into/node_modules`, and Prisma's client in `$into/generated`.
+# node-postgres and Prisma in `$into/node_modules`, and Prisma's contract in `$into/schema.json`.
 install_node_orms() (
-    cp docs/examples/postgres/{package.json,package-lock.json,schema.prisma} "$into"
+    cp docs/examples/postgres/{package.json,package-lock.json,schema.prisma,prisma.config.ts} "$into"
     cd "$into" || return
     npm ci --silent --ignore-scripts --no-audit --no-fund
-    # Prisma would report its use, and download an engine that only its migrations need.
-    CHECKPOINT_DISABLE=1 PRISMA_SCHEMA_ENGINE_BINARY=/bin/false quiet node_modules/.bin/prisma generate
+    # Prisma would report its use.
+    DO_NOT_TRACK=1 CHECKPOINT_DISABLE=1 quiet node_modules/.bin/prisma contract emit
 )
-tool node-orms install_node_orms "$(cat docs/examples/postgres/{package-lock.json,schema.prisma} | cksum)"
+tool node-orms install_node_orms "$(cat docs/examples/postgres/{package-lock.json,schema.prisma,prisma.config.ts} | cksum)"
 
 # Hibernate, Spring and the JDBC driver in `$into/lib`.
 install_jvm_orms() {
@@ -22,4 +22,4 @@ tool jvm-orms install_jvm_orms "$(cksum <docs/examples/postgres/pom.xml)"
 
 # A folder for PYTHONPATH. In .venv, psycopg2 would be a second driver for all other tests.
 install_psycopg2() { pip_install --quiet --no-compile --target "$into" "$1"; }
-tool psycopg2 install_psycopg2 psycopg2-binary==2.9.11
+tool psycopg2 install_psycopg2 psycopg2-binary==2.9.13
