@@ -1,5 +1,5 @@
 import { fenced } from "fencelock";
-import { locks, redis } from "./clients.mjs";
+import { locks, redis } from "./clients.mts";
 
 const fills = new Map<string, Promise<string>>();
 

@@ -1,5 +1,5 @@
 import { fenced, type Lease } from "fencelock";
-import { locks, redis } from "./clients.mjs";
+import { locks, redis } from "./clients.mts";
 
 type Job = (entity: string, lease: Lease) => Promise<unknown>;
 

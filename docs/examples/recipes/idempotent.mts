@@ -1,6 +1,6 @@
 import { createHash } from "node:crypto";
 import { fenced } from "fencelock";
-import { locks, redis } from "./clients.mjs";
+import { locks, redis } from "./clients.mts";
 
 const sha256 = (text: string) => createHash("sha256").update(text).digest("hex");
 

@@ -1,5 +1,5 @@
 import type { Lease } from "fencelock";
-import { locks } from "./clients.mjs";
+import { locks } from "./clients.mts";
 
 type Apply = (step: number, lease: Lease) => Promise<unknown>;
 

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { fenced } from "fencelock";
-import { locks, redis } from "./clients.mjs";
+import { locks, redis } from "./clients.mts";
 
 type Refresh = (token: string) => Promise<{ access_token: string; refresh_token?: string; expires_in?: number }>;
 const REPLACE = "if redis.call('GET', KEYS[1]) == ARGV[1] then redis.call('SET', KEYS[1], ARGV[2]) end";
