@@ -47,8 +47,9 @@ serve() {
 
 # compile NAME SOURCE_OR_OPTION…: compiles a C or C++ program into $programs.
 compile() {
-    local compiler=(x86_64-w64-mingw32-gcc -std=gnu11)
-    [[ "$2" != *.cpp ]] || compiler=(x86_64-w64-mingw32-g++-posix -std=c++17 -include windows.h)
+    # Debian's MinGW is GCC 12. It calls C23 `2x`, and lacks `nullptr`, `constexpr`, and `bool` as a keyword.
+    local compiler=(x86_64-w64-mingw32-gcc -std=gnu2x)
+    [[ "$2" != *.cpp ]] || compiler=(x86_64-w64-mingw32-g++-posix -std=c++23 -include windows.h)
     "${compiler[@]}" -D__USE_MINGW_ANSI_STDIO -O1 -Wall -Wextra -Werror -Wno-format -Iinclude "${@:2}" -o "$programs/$1.exe" \
         "$WINDOWS_BUILT/libfencelock_c.dll.a" -static -pthread -lws2_32
 }
@@ -58,7 +59,7 @@ install_python_package() {
     windows_install_python
     if ! cmp -s python/requirements-dev.txt "$site/tools"; then
         python3 -m pip --disable-pip-version-check install --quiet --upgrade --no-compile --target "$site" \
-            --platform win_amd64 --python-version 3.11 --only-binary :all: --constraint python/requirements-dev.txt \
+            --platform win_amd64 --python-version 3.15 --only-binary :all: --constraint python/requirements-dev.txt \
             asgiref celery colorama django django-redis django-valkey fastapi filelock pytest redis sqlalchemy trio cffi \
             trustme tzdata opentelemetry-sdk opentelemetry-instrumentation
         cp python/requirements-dev.txt "$site/tools"
