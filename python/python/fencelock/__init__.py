@@ -28,10 +28,16 @@ PYTEST_DONT_REWRITE.
 """
 
 import importlib
+import sys
 from typing import TYPE_CHECKING
 
 try:
-    from fencelock import _native as _native
+    # The modules below register hooks for a fork and the exit, so `-X lazy_imports=all` must not
+    # defer what they import.
+    _lazy_imports = sys.get_lazy_imports()
+    sys.set_lazy_imports("normal")
+    from fencelock import _native as _native  # noqa: I001 -- its error comes first
+    from fencelock import _exit as _exit
 except ImportError as error:
     if "subinterpreters" not in str(error):
         raise
@@ -39,8 +45,9 @@ except ImportError as error:
         "fencelock works only in the main interpreter, and this is a subinterpreter; with "
         "mod_wsgi write `WSGIApplicationGroup %{GLOBAL}`, otherwise use a process or a thread"
     ) from error
+finally:
+    sys.set_lazy_imports(_lazy_imports)
 
-from fencelock import _exit as _exit
 from fencelock import _frameworks
 from fencelock._arguments._options import Duration
 from fencelock._distributed import DistributedLock
