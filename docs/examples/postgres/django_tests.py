@@ -49,5 +49,4 @@ class EachTestStartsAfresh(LockingTestCase):
 
 
 with real:
-    cases = ["__main__.Payments", "__main__.EachTestStartsAfresh"]
-    sys.exit(DiscoverRunner(interactive=False).run_tests(cases))
+    sys.exit(DiscoverRunner(interactive=False).run_tests(["__main__"]))
