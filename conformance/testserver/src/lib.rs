@@ -41,7 +41,7 @@ pub use kubernetes::{Gateway, Interception, TestKubernetes, TestNamespace};
 pub use ports::reserve_port;
 pub use postgres::{Rows, Session, SqlError, TestBouncer, TestPostgres};
 pub use process::start as start_child;
-pub use program::compile;
+pub use program::{built_file, compile};
 use report::HANG_LIMIT;
 pub use sentinel::TestGroup;
 pub use tls::{Authority, Issued};

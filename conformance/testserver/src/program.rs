@@ -17,19 +17,22 @@ const LIBRARY_NAMES: &[&str] = if cfg!(target_os = "macos") {
     &["libfencelock.so", "libfencelock.so.0"]
 };
 
+/// Returns the path of a program or library that `cargo build` makes for the running program's
+/// profile. The file may be missing.
+pub fn built_file(name: &str) -> PathBuf {
+    let here = std::env::current_exe().unwrap_or_default();
+    // Cargo keeps its lock in the profile's folder, and tests some levels below that.
+    let profile = here.ancestors().find(|folder| folder.join(".cargo-lock").exists());
+    profile.map_or_else(|| here.with_file_name(name), |folder| folder.join(name))
+}
+
 /// Returns a folder with a link to the library under each of [`LIBRARY_NAMES`].
 fn library() -> PathBuf {
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let _guard = ONE_AT_A_TIME.lock();
-    let Ok(test) = std::env::current_exe() else { panic!("a test does not know its own path") };
-    let beside = test.parent().unwrap_or_else(|| Path::new("."));
-    // Cargo puts dependencies into `deps`. Tests run from that folder, and binaries from its
-    // parent.
-    let found = ["", "deps/"].map(|dir| beside.join(format!("{dir}libfencelock_c{DLL_SUFFIX}")));
-    let [first, second] = found;
-    let library = if second.exists() { second } else { first };
-    assert!(library.exists(), "{}: is fencelock-c a dependency of this test?", library.display());
-    let folder = beside.join("c-programs");
+    let library = built_file(&format!("libfencelock_c{DLL_SUFFIX}"));
+    assert!(library.exists(), "{} is missing; run scripts/test/run.sh c", library.display());
+    let folder = library.with_file_name("c-programs");
     unwrap_io(fs::create_dir_all(&folder), &folder);
     for name in LIBRARY_NAMES {
         let link = folder.join(name);

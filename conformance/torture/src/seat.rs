@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -25,8 +25,8 @@ pub const GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 /// All languages.
 pub static LANGUAGES: [Language; 13] = cast::languages(
-    || Command::new(sibling_program("torture_driver_async")),
-    || Command::new(sibling_program("torture_driver_blocking")),
+    || Command::new(fencelock_testserver::built_file("torture_driver_async")),
+    || Command::new(fencelock_testserver::built_file("torture_driver_blocking")),
 );
 
 /// A negative control: a common but faulty lock, see `conformance/drivers/reckless.py`.
@@ -37,14 +37,6 @@ pub static RECKLESS: [Language; 1] = [Language {
     setup_hint: cast::PYTHON_SETUP,
     is_wasm: false,
 }];
-
-/// Finds a program that Cargo built beside this one or, for a test, in the parent folder.
-fn sibling_program(name: &str) -> PathBuf {
-    let here = std::env::current_exe().unwrap_or_default();
-    let folder = here.parent().unwrap_or_else(|| Path::new("."));
-    let above = folder.parent().unwrap_or(folder).join(name);
-    Some(folder.join(name)).filter(|path| path.exists()).unwrap_or(above)
-}
 
 /// A position in the run, which a succession of driver processes fills.
 #[derive(Debug)]

@@ -26,7 +26,7 @@ pub(crate) struct Kubelet {
 
 /// The command `fencelock`, which the test runner builds with this test.
 fn program() -> PathBuf {
-    let program = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join("fencelock");
+    let program = fencelock_testserver::built_file("fencelock");
     assert!(program.exists(), "{} is missing; run make test-kubernetes", program.display());
     program
 }
