@@ -1,7 +1,7 @@
 //! Passes the core's requests for credentials to `fencelock/_process/_credentials.py`.
 //!
 //! The program's function runs on a daemon thread of Python, while the core's thread waits for it.
-//! Before Python 3.14, the exit would abort the process if that function ran below Rust's frames.
+//! So the interpreter's exit never stops a thread of the core in that function.
 
 use std::convert::Infallible;
 use std::sync::mpsc::{Sender, channel};

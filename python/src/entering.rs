@@ -2,35 +2,10 @@
 //! but the `with` statement releases it only once it has entered. If a signal handler raises an
 //! exception between the two, the lock would stay taken for its TTL.
 
-use std::sync::OnceLock;
-
 use pyo3::intern;
 use pyo3::prelude::*;
 
-use crate::interpreter::calling_frame;
 use crate::leaving::release_held_leases;
-
-/// The instruction by which a `with` statement of Python 3.14 fetches `__exit__`.
-const LOAD_SPECIAL: u8 = 95;
-
-/// Whether the caller is a `with` statement that may enter these leases and never leave them. Python
-/// 3.14 runs signal handlers after a native `__enter__`, before the block begins. If one raises, the
-/// statement drops its `__exit__` without a call.
-pub(crate) fn may_skip_exit(instance: &Bound<'_, PyAny>) -> PyResult<bool> {
-    static IS_AFFECTED: OnceLock<bool> = OnceLock::new();
-    let py = instance.py();
-    if !IS_AFFECTED.get_or_init(|| py.version_info() == (3, 14)) {
-        return Ok(false);
-    }
-    let enter = instance.get_type().getattr_opt(intern!(py, "__enter__"))?;
-    if !enter.is_some_and(|enter| enter.is_instance_of::<Entering>()) {
-        return Ok(false);
-    }
-    // Other code may fetch `__exit__` and drop it, as `hasattr` does.
-    let Some(frame) = calling_frame(py) else { return Ok(false) };
-    let code = frame.getattr(intern!(py, "f_code"))?.getattr(intern!(py, "co_code"))?;
-    code.get_item(frame.getattr(intern!(py, "f_lasti"))?)?.eq(LOAD_SPECIAL)
-}
 
 /// Decorates the `__enter__` of leases. If it is interrupted, the leases are released.
 #[pyclass(frozen, module = "fencelock._native")]

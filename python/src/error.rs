@@ -60,8 +60,7 @@ pub(crate) fn make_exception(
 }
 
 /// Makes an exception without calling its class, which would run Python code below Rust's frames.
-/// Before Python 3.14, the interpreter's exit ends daemon threads in such code, and that aborts the
-/// process.
+/// The interpreter's exit may stop a daemon thread in such code for good.
 fn build<'py>(
     py: Python<'py>,
     kind: ErrorKind,

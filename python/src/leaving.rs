@@ -2,13 +2,10 @@
 //! exception between any two steps of Python code. If that happens in `__exit__` before the
 //! release, Python code would never release the lock. Native code can't be interrupted there.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyTuple};
 
-use crate::entering::may_skip_exit;
 use crate::interpreter::calling_frame;
 use crate::lease::Lease;
 use crate::lease_set::LeaseSet;
@@ -48,11 +45,8 @@ impl Leaving {
         if instance.is_none() {
             return Ok(slf.clone().into_any());
         }
-        let method = LeavingMethod {
-            leaving: slf.clone().unbind(),
-            instance: instance.clone().unbind(),
-            is_call_pending: AtomicBool::new(may_skip_exit(instance)?),
-        };
+        let method =
+            LeavingMethod { leaving: slf.clone().unbind(), instance: instance.clone().unbind() };
         Ok(Bound::new(slf.py(), method)?.into_any())
     }
 
@@ -83,8 +77,6 @@ impl Leaving {
 pub(crate) struct LeavingMethod {
     leaving: Py<Leaving>,
     instance: Py<PyAny>,
-    /// Whether a `with` statement has yet to call this, and may drop it instead.
-    is_call_pending: AtomicBool,
 }
 
 #[pymethods]
@@ -101,23 +93,7 @@ impl LeavingMethod {
         exc: &Bound<'py, PyAny>,
         traceback: &Bound<'py, PyAny>,
     ) -> PyResult<Bound<'py, PyAny>> {
-        self.is_call_pending.store(false, Ordering::Relaxed);
         self.leaving.get().__call__(self.instance.bind(exc.py()), exc_type, exc, traceback)
-    }
-}
-
-impl Drop for LeavingMethod {
-    fn drop(&mut self) {
-        if *self.is_call_pending.get_mut() {
-            Python::attach(|py| {
-                let Some(pending_error) = PyErr::take(py) else { return };
-                // An error of fencelock comes from `__enter__` itself, so no lease is held.
-                if !pending_error.value(py).hasattr(intern!(py, "ambiguous")).unwrap_or(false) {
-                    let _ = release_held_leases(self.instance.bind(py));
-                }
-                pending_error.restore(py);
-            });
-        }
     }
 }
 
