@@ -96,7 +96,7 @@ jobs:
         with: { pattern: "*-musl", path: dist, merge-multiple: true }
       - run: scripts/release/test-musl.sh
       - run: |
-          docker run --rm --volume "$PWD/dist:/dist" python:3.13-alpine sh -ec '
+          docker run --rm --volume "$PWD/dist:/dist" python:3.15-alpine sh -ec '
             pip install --no-index --find-links /dist fencelock
             python -c "import fencelock; fencelock.connect(\"memory:\").lock(\"a\").acquire().release()"'
 
@@ -183,7 +183,7 @@ jobs:
     steps:
       - uses: actions/download-artifact@v8
         with: { pattern: "{common,node-*,command-*}", path: dist, merge-multiple: true }
-      # Node 24 comes with npm 11.5.1 or later, which trusted publishing needs.
+      # Node 26 comes with npm 11.5.1 or later, which trusted publishing needs.
       - uses: actions/setup-node@v6
         with: { node-version: 26, registry-url: "https://registry.npmjs.org" }
       # The platforms' packages come first, as the others name them. `npm view` misses a version for its first minutes.

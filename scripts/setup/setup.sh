@@ -55,7 +55,7 @@ set_up_zookeeper() { install default-jdk-headless zookeeper; }
 set_up_torture() { set_up_jvm && install zookeeper-3.9; }
 set_up_kubernetes() { install kubernetes; }
 set_up_core() { install nutcracker openssl procps redis-tools strace; }
-set_up_c() { install pkg-config libhiredis-dev libsqlite3-dev g++ clang cmake valgrind; }
+set_up_c() { install pkg-config libhiredis-dev libsqlite3-dev g++ clang-22 cmake valgrind; }
 set_up_cli() { install prometheus prometheus-node-exporter; }
 set_up_runtimes() { scripts/setup/require.sh node && install runtimes; }
 set_up_jvm() { scripts/setup/require.sh java; }
@@ -83,7 +83,7 @@ set_up_rails() {
 set_up_browser() { install chromium; }
 
 # The tools of each part of scripts/lint/lint.sh.
-set_up_format_c() { install clang-format; }
+set_up_format_c() { install clang-format-22; }
 set_up_format_python() { install_locked ruff ruff; }
 set_up_format_node() { set_up_node; }
 set_up_format_go() { set_up_go; }

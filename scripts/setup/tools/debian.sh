@@ -1,8 +1,6 @@
 # Debian packages, each with a command that finds it. Sourced by tool.sh.
 # shellcheck shell=bash
 
-debian_package clang command -v clang++-22
-debian_package clang-format command -v clang-format-22
 debian_package clang-22 command -v clang++-22
 debian_package clang-format-22 command -v clang-format-22
 debian_package chromium command -v chromium

@@ -79,5 +79,5 @@ install_runtimes() {
         "$into/node_modules/.bin/$runtime" --version >/dev/null || fail "$runtime does not run"
     done
 }
-tool runtimes install_runtimes bun@1.5.0 deno@2.9.6 workerd@1.20261211.1 esbuild@0.28.2 typescript@5.9.3 \
+tool runtimes install_runtimes bun@1.5.0 deno@2.9.10 workerd@1.20270101.1 esbuild@0.28.2 typescript@5.9.3 \
     jest@30.5.2 jest-environment-jsdom@30.5.2

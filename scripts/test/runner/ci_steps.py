@@ -85,7 +85,7 @@ _NODE_QUICK = "process lost resume lock steps measurements deadlock diagnostics 
 _NODE_QUICK += " following hooks log options passing sets redlock-sets redlock-leftovers stack"
 NODE_WASM = "deadlock diagnostics distributed error lock log lost measurements options otel resume"
 NODE_WASM += " second-acquire steps credentials fenced following hooks passing sets redlock-sets"
-NODE_WASM += " redlock-leftovers safety"
+NODE_WASM += " redlock-leftovers safety disposal"
 
 PYTHON = pytest("python", "python", "tests", "build-python", workers=4)
 _CLI = pytest("cli", "bindings/cli", "tests", "build-rust", workers=3)

@@ -116,7 +116,7 @@ def _maven(name: str, target: str, arguments: str, needs: str = "") -> Step:
     command = (
         f'reports=bindings/jvm/{target}/surefire-reports; rm -rf "$reports";'
         """ trap 'cp "$reports"/TEST-*.xml "$results"' EXIT;"""
-        ' mvn --batch-mode -DfailIfNoTests'
+        " mvn --batch-mode -DfailIfNoTests"
         f" --no-transfer-progress {arguments}"
     )
     return Step(name, command, Pool.TESTS, ["setup-redis", "build-jvm", *needs.split()], SUREFIRE)
