@@ -180,6 +180,10 @@
         <version>3.7.0</version>
         <configuration>
           <argLine>--enable-native-access=ALL-UNNAMED -XX:TieredStopAtLevel=1 -XX:+UseSerialGC</argLine>
+          <systemPropertyVariables>
+            <!-- Boot 3 would start JpaTest's Hibernate in every service, which then connects to its DataSource. -->
+            <spring.autoconfigure.exclude>org.springframework.boot.autoconfigure.orm.jpa.HibernateJpaAutoConfiguration</spring.autoconfigure.exclude>
+          </systemPropertyVariables>
         </configuration>
       </plugin>
     </plugins>
