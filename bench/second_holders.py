@@ -200,7 +200,7 @@ def make_redisson() -> Contender:
     fetch = ["mvn", "--quiet", "--batch-mode", "--file", str(BENCH / "adapters/redisson-sets")]
     javac = ["javac", "-cp", classes, "-d", str(out), str(BENCH / "adapters/RedissonHolders.java")]
     build = ["sh", "-c", f"{shlex.join(fetch)} && {shlex.join(javac)}"]
-    needs = (Tool("javac", ("--version",), (17,)), Tool("mvn"))
+    needs = (Tool("javac", ("--version",), (25,)), Tool("mvn"))
     command = ["java", "-cp", classes, "RedissonHolders"]
     return Contender("Redisson", "", command, build, needs=needs)
 

@@ -54,7 +54,7 @@ def make_redisson(name: str, variant: str) -> Contender:
     fetch = ["mvn", "--quiet", "--batch-mode", "--file", str(source)]
     javac = ["javac", "-cp", classes, "-d", str(out), str(source / "RedissonSets.java")]
     build = ["sh", "-c", f"{shlex.join(fetch)} && {shlex.join(javac)}"]
-    needs = (Tool("javac", ("--version",), (17,)), Tool("mvn"))
+    needs = (Tool("javac", ("--version",), (25,)), Tool("mvn"))
     command = ["java", "-cp", classes, "RedissonSets", variant]
     return Contender(name, "", command, build, needs=needs)
 

@@ -157,7 +157,7 @@ def java(name: str, description: str, *main: str) -> Contender:
     build = ["sh", "-c", f"bindings/uniffi/build.sh release {OUT}/native && {compile_adapter}"]
     classes = f"{OUT}/java/classes:{OUT}/java/lib/*"
     command = ["java", f"-Djna.library.path={OUT}/native/linux-x86-64", "-cp", classes, *main]
-    needs = (Tool("javac", ("--version",), (17,)), Tool("mvn"))
+    needs = (Tool("javac", ("--version",), (25,)), Tool("mvn"))
     return Contender(name, description, command, build, needs=needs, warm_pairs=JAVA_WARM_PAIRS)
 
 

@@ -51,7 +51,7 @@ set_up_node() (
 
 set_up_redis() { scripts/setup/require.sh redis; }
 set_up_postgres() { install postgresql pgbouncer; }
-set_up_zookeeper() { install default-jdk-headless zookeeper; }
+set_up_zookeeper() { set_up_jvm && install zookeeper; }
 set_up_torture() { set_up_jvm && install zookeeper-3.9; }
 set_up_kubernetes() { install kubernetes; }
 set_up_core() { install nutcracker openssl procps redis-tools strace; }

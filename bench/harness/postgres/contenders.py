@@ -69,7 +69,7 @@ def _java(name: str, description: str, warm_pairs: int, *arguments: str) -> Cont
     build = ["mvn", "--quiet", "--batch-mode", "--file", str(ADAPTERS / "java"), "compile"]
     command = ["java", f"-Djna.library.path={NATIVE / PLATFORM}"]
     command += ["-cp", f"{OUT}/java/classes:{OUT}/java/lib/*", "Serve", *arguments]
-    jdk = Tool("javac", ("--version",), (17,))
+    jdk = Tool("javac", ("--version",), (25,))
     return Contender(
         name, description, command, build, needs=(jdk, Tool("mvn")), warm_pairs=warm_pairs
     )

@@ -6,13 +6,11 @@ debian_package clang-format-22 command -v clang-format-22
 debian_package chromium command -v chromium
 debian_package cmake command -v cmake
 debian_package curl command -v curl
-debian_package default-jdk-headless command -v javac
 debian_package g++ command -v g++
 debian_package gcc command -v cc
 debian_package libhiredis-dev test -e /usr/include/hiredis/hiredis.h
 debian_package libpq-dev test -e /usr/include/postgresql/libpq-fe.h
 debian_package libsqlite3-dev test -e /usr/include/sqlite3.h
-debian_package maven command -v mvn
 debian_package musl compgen -G '/lib/ld-musl-*.so.1'
 # Node is new enough from Debian 13 on; scripts/build/node.sh reports an older one.
 debian_package nodejs command -v node
