@@ -204,6 +204,8 @@ fn reads_for(count: u32) -> i64 {
     );
     // Statistics of empty tables make the planner prefer sequential scans.
     session.run("VACUUM ANALYZE");
+    // A client makes these settings for its session.
+    session.run("SET enable_seqscan = off; SET plan_cache_mode = force_generic_plan");
     let token = |kind: char| format!("'fl1-{kind}' || lpad(i::text, 21, '0')");
     let (reader, waiter, holder) = (format!("{} || ':r'", token('r')), token('w'), token('h'));
     for call in [

@@ -1,5 +1,6 @@
 //! Roles that may not migrate: before the owner has migrated the schema, and after.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 use std::thread;
 
@@ -9,7 +10,7 @@ use fencelock::{ErrorKind, postgres_schema};
 use super::extensions::{abandoned, extend};
 use super::releases::release_together;
 use super::{Stage, await_waiters, connect, eventually};
-use crate::common::HANG_LIMIT;
+use crate::common::{HANG_LIMIT, has_own_engine};
 use crate::several::set;
 
 /// A database with a schema of this version, in which the role `app` may lock. `PUBLIC` may call no function.
@@ -137,6 +138,12 @@ fn sets_are_extended_restored_and_released_on_each_released_schema() {
 }
 
 fn assert_migrates_under_busy_clients(release: &str, released_version: i64) {
+    // The clients of one such test take all the processor time that they can get.
+    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+    let _guard = ONE_AT_A_TIME.lock();
+    if !has_own_engine() {
+        return;
+    }
     let stage = with_dump_of(release);
     let (mut owner, mut backup) = (stage.session(), stage.session());
     backup.run(
