@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs a package's tests and some scenarios on one version of its language. versions.sh NAME: a tool such as python-3.15t.
+# Runs a package's tests and some scenarios on one version of its language. versions.sh NAME: a tool such as ruby-4.0.
 # shellcheck disable=SC2317 # The version's name chooses the function.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
@@ -16,26 +16,6 @@ status=0
 run_scenarios() {
     FENCELOCK_CONFORMANCE_ON=redis FENCELOCK_CONFORMANCE_WITH="$1" FENCELOCK_TIER=quick \
         scripts/test/rust.sh conformance/scenarios || status=1
-}
-
-# Installs the package for free-threaded Python, which can't load the module in .venv.
-install_package() {
-    local packages
-    packages="$("$home/bin/python" -c 'import sysconfig; print(sysconfig.get_path("platlib"))')"
-    rm -rf "${packages:?}"/*fencelock*
-    # Use a separate target folder, or the two Pythons would keep rebuilding PyO3 for each other.
-    CARGO_TARGET_DIR="$CARGO_TARGET_DIR/versions/target" "$VENV/bin/maturin" build --quiet --locked --profile quick \
-        --target "$(rustc --print host-tuple)" --manifest-path python/Cargo.toml --interpreter "$home/bin/python" \
-        --compatibility linux --out "$work"
-    "$home/bin/python" -m zipfile --extract "$work"/*.whl "$packages"
-}
-
-test_python() {
-    install_package
-    # gevent has no build for free-threaded Python, and Celery's test needs gevent too.
-    local chosen='not gevent and not libuv and not test_host_celery'
-    "$home/bin/python" -m pytest -q -n 4 -p no:cacheprovider -k "$chosen" python || status=1
-    FENCELOCK_PYTHON="$home/bin/python" run_scenarios python-sync,python-aio
 }
 
 # Bundler lets a program load only the gems that are declared.

@@ -1,17 +1,5 @@
-# Free-threaded Python, two versions of Ruby, Go, and the other JavaScript runtimes. Sourced by tool.sh.
+# Two versions of Ruby, Go, and the other JavaScript runtimes. Sourced by tool.sh.
 # shellcheck shell=bash disable=SC2154 # tool.sh sets `into`, and gems.sh `apt` and `work`.
-
-# Python with the packages of .venv, except for tools that no test imports: install_python VERSION CHECKSUM [OMITTED|…]
-install_python() {
-    local omitted="matplotlib|maturin|ruff|opentelemetry-exporter-otlp-proto-http${3:+|$3}"
-    from_conda "$1"
-    "$into/bin/python" -m pip --quiet --disable-pip-version-check --no-input install --root-user-action ignore --no-compile \
-        --constraint <(grep -oE '^[A-Za-z0-9._-]+==[^ ;]+' python/requirements-dev.lock) \
-        --requirement <(grep -vE "^($omitted)==" python/requirements-dev.txt)
-}
-requirements="$(cat python/requirements-dev.{txt,lock} | cksum)"
-# gevent has no wheel for free-threaded Python, where hiredis and lupa would turn the GIL on.
-tool python-3.15t install_python 'python=3.15.*=*_cp315t' "$requirements" 'gevent|hiredis|lupa'
 
 # Builds a gem with a part in C for the Ruby in the folder HOME: build_gem HOME NAME [OPTION…]
 # Its source is that of Debian 13, as other gems are Debian's.

@@ -92,7 +92,6 @@ _NODE_WASM = with_variables(
 # Only this suite needs RubyGems' registry, so ci.yml runs it beside `.ci/run`.
 _RUBY_OTEL = ruby("otel", "opentelemetry-gems", "ruby-otel")
 _RACE = f"-race {ci.GO_NATIVE}"
-# conda-forge has no free-threaded Python 3.15 yet. Add python-3.15t here once it has.
 VERSIONS = "ruby-3.1 ruby-4.0"
 _LANGUAGES = [
     _long(ci.PYTHON, "setup-python setup-core"),
