@@ -53,7 +53,7 @@ fn finds_an_evicted_done_marker_that_is_not_rebuilt() {
 
 #[test]
 fn finds_sharers_whose_keys_can_be_evicted() {
-    let bug = Bug::Script("guard", "if command == 'PEXPIRE' and", "if false and");
+    let bug = Bug::Script("guard", "command == 'PEXPIRE' and record_of[key]", "false");
     assert_finds(bug, Rule::LeaseIsBacked, evictions("redis", &[Readers, Slots]));
 }
 

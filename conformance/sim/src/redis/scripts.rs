@@ -150,12 +150,8 @@ impl Redis {
             "acquire" | "acquire_set" => self.check_one_server(io, id, node),
             _ => {}
         }
-        let locks = match &*name {
-            "force_release" | "reclaim" | "reclaim_batch" => {
-                keys.as_chunks::<6>().0.iter().collect()
-            }
-            _ => Vec::new(),
-        };
+        let has_six_keys = matches!(&*name, "force_release" | "reclaim" | "reclaim_batch");
+        let locks = if has_six_keys { keys.as_chunks::<6>().0 } else { &[] };
         let holders: Vec<_> =
             locks.iter().map(|of| (of[0], self.servers[node].keyspace.get(of[0]))).collect();
         let set = (&*name == "acquire_set").then(|| self.read_set(keys, arguments, io));
