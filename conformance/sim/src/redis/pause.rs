@@ -31,7 +31,8 @@ pub(super) struct History {
     /// The number of promotions since the last start.
     promotions: u32,
     restarted_at: Option<Duration>,
-    /// Whether the server has lacked its scripts without a restart, as a new one does.
+    /// Whether the server has lacked its scripts without a restart, as a new one does. A proxy's error
+    /// for the pause's script looks the same to a client.
     pub(super) may_seem_new: bool,
 }
 

@@ -191,6 +191,7 @@ impl Redis {
         self.schedule_sync(io, self.servers[node].shard);
         // Such an error comes from a proxy, and no client sends bundles through one.
         if io.now < self.late_errors_until && io.rng.one_in(3) && !name.ends_with("_bundle") {
+            self.servers[node].history.may_seem_new |= &*name == "pause";
             return Reply::error("ERR upstream failure");
         }
         reply
