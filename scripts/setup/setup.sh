@@ -63,7 +63,7 @@ set_up_ruby() { install ruby ruby-ffi ruby-activesupport ruby-redis; }
 
 set_up_go() {
     install pkg-config curl
-    "$GO" version 2>/dev/null | grep -qE 'go1\.(2[7-9]|[3-9][0-9])' || install go
+    is_at_least 27 'go1\.' "$GO" version || install go
 }
 
 # The ORMs that the manual's examples run with. Django and SQLAlchemy are in .venv.

@@ -127,8 +127,7 @@ class Registries:
         """Runs empty registries, which keep their files below a folder."""
         pypi = [sys.executable, "-m", "pypiserver", "run", "-i", "127.0.0.1", "-p", "{port}"]
         pypi += ["-a", ".", "-P", ".", "--disable-fallback", "."]
-        node = tool("node-26") / "node_modules/.bin/node"
-        npm = [str(node), f"{tool('verdaccio')}/node_modules/.bin/verdaccio"]
+        npm = ["node", f"{tool('verdaccio')}/node_modules/.bin/verdaccio"]
         npm += ["--config", "config.yaml", "--listen", "127.0.0.1:{port}"]
         (empty_folder(folder / "npm") / "config.yaml").write_text(_VERDACCIO)
         with contextlib.ExitStack() as stack:

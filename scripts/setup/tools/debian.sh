@@ -12,7 +12,7 @@ debian_package libhiredis-dev test -e /usr/include/hiredis/hiredis.h
 debian_package libpq-dev test -e /usr/include/postgresql/libpq-fe.h
 debian_package libsqlite3-dev test -e /usr/include/sqlite3.h
 debian_package musl compgen -G '/lib/ld-musl-*.so.1'
-# Node is new enough from Debian 13 on; scripts/build/node.sh reports an older one.
+# Debian's Node is too old for fencelock, which scripts/setup/require.sh reports.
 debian_package nodejs command -v node
 debian_package npm command -v npm
 debian_package openssl command -v openssl

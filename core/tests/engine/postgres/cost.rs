@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use fencelock_testserver::Session;
 
-use super::{Stage, await_waiters, eventually, repeat};
+use super::{CLIENT_PLANNER, Stage, await_waiters, eventually, repeat};
 use crate::common::HANG_LIMIT;
 
 /// Short forms of the calls, for the lock `a`. A token is a number, and a suffix for its kind.
@@ -23,8 +23,7 @@ fn prepared() -> (Stage, Session) {
     let stage = Stage::with(&["autovacuum=off"]);
     drop(stage.client());
     let mut session = stage.session();
-    // A client makes these settings for its session.
-    session.run("SET enable_seqscan = off; SET plan_cache_mode = force_generic_plan");
+    session.run(CLIENT_PLANNER);
     session.run(CALLS);
     session.run("SELECT fencelock.use(30000)");
     (stage, session)

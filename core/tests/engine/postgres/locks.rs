@@ -6,7 +6,7 @@ use std::time::Duration;
 use fencelock::blocking::Client;
 use fencelock::{ClientOptions, ErrorKind};
 
-use super::{Stage, await_waiters, eventually, repeat};
+use super::{CLIENT_PLANNER, Stage, await_waiters, eventually, repeat};
 use crate::common::{
     FAILING_WAIT, HANG_LIMIT, LONG_TTL, assert_holds_for, assert_needs_no_heartbeat,
 };
@@ -204,8 +204,7 @@ fn reads_for(count: u32) -> i64 {
     );
     // Statistics of empty tables make the planner prefer sequential scans.
     session.run("VACUUM ANALYZE");
-    // A client makes these settings for its session.
-    session.run("SET enable_seqscan = off; SET plan_cache_mode = force_generic_plan");
+    session.run(CLIENT_PLANNER);
     let token = |kind: char| format!("'fl1-{kind}' || lpad(i::text, 21, '0')");
     let (reader, waiter, holder) = (format!("{} || ':r'", token('r')), token('w'), token('h'));
     for call in [

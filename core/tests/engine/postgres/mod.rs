@@ -33,6 +33,9 @@ use fencelock_testserver::{Session, TestPostgres};
 
 use crate::common::{HANG_LIMIT, eventually};
 
+/// The planner's settings of a client's session, on which `acquire()` and `release()` rely.
+const CLIENT_PLANNER: &str = "SET enable_seqscan = off; SET plan_cache_mode = force_generic_plan";
+
 /// A PostgreSQL server for one test.
 struct Stage {
     server: TestPostgres,
