@@ -927,7 +927,7 @@ public:
     return detail::caught(code, [&] { return try_acquire_all(names, options); });
   }
 
-  /// Calls `job(lease)` if it is this host's turn, and returns whether it has. Call this on each
+  /// Calls `job(lease)` if it is due on this host, and returns whether it has. Call this on each
   /// host at its start and then once in each period: the job runs that often, and runs never
   /// overlap. If the job throws, or its host dies, the next caller runs it. An outage throws.
   template <class Job>

@@ -198,7 +198,7 @@ fn allocate(kind: c_int) -> *mut UvHandle {
 /// Runs work whose panic must not enter libuv's frames.
 fn catch_panic(work: impl FnOnce()) {
     if catch_unwind(AssertUnwindSafe(work)).is_err() {
-        tracing::error!("a bug in fencelock: a turn of the event loop panicked; please report it");
+        tracing::error!("a bug in fencelock: a pass of the event loop panicked; please report it");
     }
 }
 
@@ -217,7 +217,7 @@ unsafe extern "C" fn on_prepare(handle: *mut UvHandle) {
     catch_panic(|| state.callbacks.before_sleep());
 }
 
-/// Closes the handles when the environment ends. Each takes one turn of the loop.
+/// Closes the handles when the environment ends. Each takes one pass of the loop.
 unsafe extern "C" fn on_end(_hook: sys::napi_async_cleanup_hook_handle, data: *mut c_void) {
     let state = data.cast::<WatchState>();
     // SAFETY: `state` is freed only in `free_handle`, after libuv has closed both handles.

@@ -58,7 +58,7 @@ impl<T> Completions<T> {
         if self.generation != fork_generation() {
             return Vec::new();
         }
-        self.inbox.fetch(|| self.event_loop.turn())
+        self.inbox.fetch(|| self.event_loop.run_pass())
     }
 }
 

@@ -55,11 +55,11 @@ impl<T> Inbox<T> {
         }
     }
 
-    /// Runs `turn`, which processes the loop's pending I/O, and returns all results.
-    pub(crate) fn fetch(&self, turn: impl FnOnce()) -> Vec<T> {
-        // Results that arrive during `turn` need no wake-up, as they are taken below.
+    /// Runs `run_pass`, which processes the loop's pending I/O, and returns all results.
+    pub(crate) fn fetch(&self, run_pass: impl FnOnce()) -> Vec<T> {
+        // Results that arrive during `run_pass` need no wake-up, as they are taken below.
         self.state().woken = true;
-        turn();
+        run_pass();
         let mut state = self.state();
         state.woken = false;
         take(&mut state.results)

@@ -292,7 +292,7 @@ impl Queue {
         };
         let event_loop = self.completions.event_loop();
         let started = match self.threads.enter().filter(|_| may_block) {
-            Some(_turn) => lock.acquire_or_begin_lazily(event_loop, if_taken, done),
+            Some(_permit) => lock.acquire_or_begin_lazily(event_loop, if_taken, done),
             None => lock
                 .begin_acquire_or_try(event_loop, if_taken, done())
                 .map(completion::Started::Begun),
@@ -322,7 +322,7 @@ impl Queue {
         may_block: bool,
         userdata: usize,
     ) -> Result<bool, Failure> {
-        let Some(_turn) = self.threads.enter().filter(|_| may_block) else {
+        let Some(_permit) = self.threads.enter().filter(|_| may_block) else {
             return self.release(&lease.inner, userdata).map(|()| false);
         };
         Ok(lease.inner.release_or_begin(self.released(userdata))?)

@@ -162,8 +162,8 @@ mod ci {
 
     fn under_valgrind(name: &str, source: &str, arguments: &[&str]) {
         // Run one at a time: in parallel, these slow programs would hit their own timeouts.
-        static TURN: Mutex<()> = Mutex::new(());
-        let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+        static VALGRIND: Mutex<()> = Mutex::new(());
+        let _only_one = VALGRIND.lock().unwrap_or_else(PoisonError::into_inner);
         let mut command = Command::new("valgrind");
         command
             .args(["--quiet", "--error-exitcode=9"])

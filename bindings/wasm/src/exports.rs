@@ -39,7 +39,7 @@ export! {
     fn version() -> i32 { VERSION }
     fn time(clock: f64, wall: f64) -> f64 { with(|instance| instance.clocks.now(clock, wall)) }
     fn buffer(length: usize) -> *const u8 { with(|instance| instance.buffer(length)) }
-    fn turn() -> *const Outcome { with(Instance::turn) }
+    fn take_records() -> *const Outcome { with(Instance::take_records) }
     fn log(rank: u32) { log::forward(rank); }
     fn measure(is_on: i32) { with(|instance| instance.measure(is_on != 0)); }
     fn measurements() -> *const Record { with(Instance::measurements) }

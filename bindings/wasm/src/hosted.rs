@@ -124,7 +124,7 @@ impl HostedClient {
     }
 
     /// Appends the client's pending writes and events to `records`.
-    pub(crate) fn turn(&mut self, records: &mut Records) {
+    pub(crate) fn append_records(&mut self, records: &mut Records) {
         self.client.report(&mut self.batch);
         // Writes come first, as an event may close a connection right after its last write.
         for (connection, bytes) in self.client.take_writes() {

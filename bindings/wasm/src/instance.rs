@@ -24,7 +24,7 @@ pub(crate) struct Instance {
     selected: usize,
     pub(crate) clocks: Clocks,
     buffer: Vec<u8>,
-    /// The records of the last turn.
+    /// The records that `take_records` has returned last.
     records: Records,
     outcome: Outcome,
     /// The single record that the last call returned.
@@ -213,16 +213,16 @@ impl Instance {
         self.respond(Ok((kind::TOLD, series_as_json(&series.unwrap_or_default()))))
     }
 
-    /// Collects the records that the calls since the last turn have produced, and the next wake-up
+    /// Collects the records that have arisen since the previous collection, and the next wake-up
     /// time.
-    pub(crate) fn turn(&mut self) -> *const Outcome {
+    pub(crate) fn take_records(&mut self) -> *const Outcome {
         self.records.clear();
         for (rank, line) in log::take() {
             self.records.add(Record { detail: rank, ..Record::new(kind::LOG, 0) }, line);
         }
         let (mut wake_at, mut takeover_at) = (f64::INFINITY, f64::INFINITY);
         if let Some(hosted) = self.clients.get_mut(self.selected) {
-            hosted.turn(&mut self.records);
+            hosted.append_records(&mut self.records);
             wake_at = ms(hosted.wake_at);
             takeover_at = ms(hosted.client.estimate_takeover());
         }

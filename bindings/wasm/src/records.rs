@@ -20,7 +20,7 @@ pub(crate) struct Record {
     pub(crate) more: u32,
 }
 
-/// The result of a turn: its [`Records`], and when the host must wake the client.
+/// The result of `take_records`: the [`Records`], and when the host must wake the client.
 #[repr(C)]
 #[derive(Debug)]
 pub(crate) struct Outcome {

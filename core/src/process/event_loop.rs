@@ -1,5 +1,5 @@
 //! Integrates with the event loop of another language. The loop watches one descriptor, and calls
-//! [`EventLoop::turn`] for one *pass* over its connections when that is readable.
+//! [`EventLoop::run_pass`] for one *pass* over its connections when that is readable.
 //!
 //! The loop's own thread writes and reads its connections: a hop to the engine's thread and back
 //! would take longer than the server does.
@@ -162,7 +162,7 @@ impl EventLoop {
 
     /// Processes all ready I/O without blocking. Callbacks of operations are called here. In a
     /// forked child, a pass does nothing.
-    pub fn turn(&self) {
+    pub fn run_pass(&self) {
         if !self.shared.belongs_to_this_process() {
             return;
         }
@@ -388,7 +388,7 @@ mod tests {
         let (busy, token) = watch(&event_loop, &socket);
         event_loop.shared.watch_writing(socket.as_raw_fd(), token, true);
         server.write_all(b"an answer").unwrap();
-        event_loop.turn();
+        event_loop.run_pass();
         assert!(busy.0.lock().writable, "nothing would tell it a second time");
     }
 
@@ -399,7 +399,7 @@ mod tests {
         let (busy, _) = watch(&event_loop, &socket);
         server.write_all(b"an answer").unwrap();
         server.shutdown(Shutdown::Both).unwrap();
-        event_loop.turn();
+        event_loop.run_pass();
         assert!(busy.0.lock().ended, "its other requests would wait for their deadlines");
     }
 

@@ -87,7 +87,7 @@ impl LoopTask {
                     if !wait_for_events {
                         return;
                     }
-                    self.event_loop.turn();
+                    self.event_loop.run_pass();
                 }
                 // Lets the other tasks that are ready run first, as they may have more to send.
                 () = self.flush_requested.notified() => yield_now().await,

@@ -44,7 +44,7 @@ impl Loop {
         // The poll is edge-triggered, so it reports only new events.
         let mut events = mio::Events::with_capacity(1);
         self.poll.poll(&mut events, Some(within)).unwrap();
-        self.event_loop.turn();
+        self.event_loop.run_pass();
     }
 
     fn run_until(&mut self, what: &str, mut is: impl FnMut() -> bool) {

@@ -34,7 +34,7 @@ export const NOTHING_KNOWN = -1;
 /** The byte offsets of a record's fields, and the size of a record. */
 export const Field = { NUMBER: 0, KIND: 8, OF: 12, DETAIL: 16, TEXT: 20, LENGTH: 24, MORE: 28, SIZE: 32 } as const;
 
-/** The byte offsets of the fields in the result of the export `turn`, which describes the new records. */
+/** The byte offsets of the fields in the result of the export `take_records`, which describes the new records. */
 export const Output = { WAKE_AT: 0, RECORDS: 8, COUNT: 12, TAKEOVER_AT: 16 } as const;
 
 /** The results of the import `stat`. */
@@ -45,7 +45,7 @@ export interface Exports {
     version(): number;
     time(clock: number, wall: number): number;
     buffer(length: number): number;
-    turn(): number;
+    take_records(): number;
     wake(now: number): void;
 
     client(length: number, now: number): number;

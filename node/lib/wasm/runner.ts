@@ -240,7 +240,7 @@ export class Runner {
     #handleOutput(now: number): void {
         const { instance } = this;
         const events: ModuleEvent[] = [];
-        const output = instance.wasm.turn();
+        const output = instance.wasm.take_records();
         let view = instance.viewRecord(output);
         const wakeAt = view.getFloat64(output + Output.WAKE_AT, true);
         const takeoverAt = view.getFloat64(output + Output.TAKEOVER_AT, true);

@@ -75,7 +75,7 @@ func decodeFailure(result *record, text []byte) error {
 // handleOutput processes the records that the module has produced since the last call, and sets the timer. The session
 // must be locked.
 func (s *session) handleOutput() {
-	output := uint32(s.module.Xturn())
+	output := uint32(s.module.Xtake_records())
 	wakeAt, from, count := s.readFloat64(output), s.readUint32(output+8), s.readUint32(output+12)
 	end := from + count*recordSize
 	for at := from; at < end; at += recordSize {

@@ -198,6 +198,7 @@ impl Machine {
             _ if request.is_release() => &"release",
             Request::Extend { .. } | Request::Expire(_) | Request::ExpireAll { .. } => &"renew",
             Request::Replicate { .. } => &"replicate",
+            // Users' dashboards select this operation by the name that the manual gives it.
             Request::FenceRefresh { .. } => &"turn",
             Request::Inspect { .. } | Request::InspectOwn { .. } | Request::Follow { .. } => {
                 &"inspect"

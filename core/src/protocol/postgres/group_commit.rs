@@ -19,7 +19,7 @@ const MAX_IN_FLIGHT: usize = 2;
 
 /// How long nothing is deferred after an error in a pooler's batch. A call whose row stays locked is
 /// retried, and would make the server skip the flush of each further batch, too.
-const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(10);
+const COOLDOWN_AFTER_ERROR: Duration = Duration::from_secs(10);
 
 /// How a written call commits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,8 +42,8 @@ pub(super) struct GroupCommit {
     in_flight: usize,
     /// The latest deadline of the calls that were deferred since the last flush was written.
     unflushed_until: Option<Moment>,
-    /// The end of the [`PAUSE_AFTER_ERROR`].
-    paused_until: Option<Moment>,
+    /// The end of the [`COOLDOWN_AFTER_ERROR`].
+    cooldown_until: Option<Moment>,
     /// The deferred calls that have their reply. The next flush that is answered was written after
     /// all of them.
     pub(super) held: Vec<(QueuedCall, Reply)>,
@@ -52,8 +52,8 @@ pub(super) struct GroupCommit {
 impl GroupCommit {
     /// Chooses how a durable call commits that is written now.
     pub(super) fn add_durable(&mut self, deadline: Moment) -> Commit {
-        let is_paused = self.paused_until.is_some_and(|until| now() < until);
-        if is_paused || self.in_flight < MAX_IN_FLIGHT && self.unflushed_until.is_none() {
+        let is_cooling_down = self.cooldown_until.is_some_and(|until| now() < until);
+        if is_cooling_down || self.in_flight < MAX_IN_FLIGHT && self.unflushed_until.is_none() {
             self.in_flight += 1;
             return Commit::Durable;
         }
@@ -106,7 +106,7 @@ impl GroupCommit {
             let timed_out = held.is_repeatable();
             held.complete(Err(Failure { error: error.clone().maybe_done(), timed_out }));
         }
-        self.paused_until = Some(now() + PAUSE_AFTER_ERROR);
+        self.cooldown_until = Some(now() + COOLDOWN_AFTER_ERROR);
     }
 
     /// Forgets the calls in flight, as they will get no reply.
@@ -139,7 +139,7 @@ mod tests {
             group.skip_flush();
             assert_eq!(third(&mut group), Commit::Durable);
             assert_eq!(group.take_flush(true), None);
-            sleep(PAUSE_AFTER_ERROR).await;
+            sleep(COOLDOWN_AFTER_ERROR).await;
             assert_eq!(third(&mut group), Commit::Deferred);
         });
     }

@@ -481,8 +481,7 @@ impl CommandBuilder {
 
     /// Gets a new fence for a held lock, and whether another client waits for it.
     pub fn refresh_fence(&self, claim: &Claim) -> Call {
-        // `turn` is the action by which `lua/reclaim.lua` does the work of this script.
-        if let Some(call) = self.reclaim(claim, "turn") {
+        if let Some(call) = self.reclaim(claim, "refresh_fence") {
             return call;
         }
         let mut call = self.granting_call(scripts::refresh_fence(), &claim.name, "fq");

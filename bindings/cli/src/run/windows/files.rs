@@ -12,6 +12,7 @@ use windows_sys::Win32::Foundation::ERROR_SHARING_VIOLATION;
 use windows_sys::Win32::Storage::FileSystem::{FILE_SHARE_DELETE, FILE_SHARE_READ};
 
 /// The empty file that is locked in place of its folder, which Windows can't lock.
+/// Every version of the command must use the same name, so that they exclude each other.
 const LOCK_FILE: &str = ".fencelock-turn";
 /// How long a rename is retried while a reader has the file open.
 const RENAME_TIMEOUT: Duration = Duration::from_secs(2);

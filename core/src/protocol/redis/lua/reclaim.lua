@@ -1,4 +1,4 @@
--- reclaim | KEYS L f q w h i [m] | ARGV token ttl fence slot label end_of_pause action(extend,turn,release,marker) [retention] | as that action's script; extend and marker: 0 · 1 · 2 restored
+-- reclaim | KEYS L f q w h i [m] | ARGV token ttl fence slot label end_of_pause action(extend,refresh_fence,release,marker) [retention] | as that action's script; extend and marker: 0 · 1 · 2 restored
 -- Serves a holder in the recovery pause, when the server may have forgotten its lease. `fence` is 0 without a lease.
 -- The action `marker` restores a done marker for the rest of its `ttl`, and never prolongs one.
 local call = redis.call
