@@ -606,7 +606,7 @@ public:
 
   /// Whether no lease was lost, and at least one is not released yet.
   bool is_held() const noexcept { return all_.is_held(); }
-  /// The time until the first lease ends if none is renewed.
+  /// The time until the earliest expiry among the leases, if none is renewed.
   std::chrono::milliseconds remaining() const noexcept { return all_.remaining(); }
   /// The reason for the set's first loss; none if no lease was lost.
   fencelock::loss lost_reason() const noexcept { return all_.lost_reason(); }
@@ -674,8 +674,9 @@ public:
 
   /// Commands run while this lease holds. Calls fail once the lease is destroyed.
   explicit Fenced(const Lease &lease) : lease_(lease.handle()) {}
-  /// Commands run while all of these leases hold: at most 500, on one server and in one slot, and
-  /// without a mark. Calls fail once the set is destroyed.
+  /// Commands run only while every lease is still held, apart from those already released. That
+  /// needs at most 500 locks, on one server and in one slot, and no mark. Calls fail once the set
+  /// is destroyed.
   explicit Fenced(const Leases &leases) : lease_(leases.handle()) {}
   /// For a process that was only told the lock's name, with its prefix, and the fencing token.
   Fenced(std::string name, std::uint64_t fence) : name_(std::move(name)), fence_(fence) {}
@@ -823,7 +824,7 @@ public:
   explicit operator bool() const & noexcept { return this->has_value(); }
   /// Refuses `if (client.try_acquire(name))`, which would release the lock before its block.
   explicit operator bool() && = delete; // write: if (auto lease = client.try_acquire(name))
-  /// Whether the lock was taken.
+  /// Whether the try got no lease, because the lock is taken.
   bool operator!() const noexcept { return !this->has_value(); }
 };
 
@@ -881,7 +882,8 @@ public:
     return attempt(name, options.handle(), code);
   }
 
-  /// Refuses a list as a name. std::string_view would take two texts in braces for its two ends.
+  /// Refuses a list as a name. `{"a", "b"}` would otherwise compile, as a std::string_view from the
+  /// pointer "a" to the pointer "b".
   template <std::size_t N, class... Rest>
     requires(N > 1)
   void acquire(const char *const (&)[N], Rest &&...) = delete; // write: acquire_all({"a", "b"})
@@ -1031,7 +1033,8 @@ private:
     return all;
   }
 
-  // Returns the set of a first lease and of those that it carries.
+  // Builds the set from the lease of an acquire of several locks. fencelock_lease_next gives the
+  // leases of the other locks.
   static Leases collect_leases(Lease first) {
     const auto take_next = [carrier = first.handle()](auto next, auto error) {
       return fencelock_lease_next(carrier, next, error);

@@ -54,7 +54,8 @@ pub struct InspectionParts {
 #[napi(object)]
 #[derive(Debug)]
 pub struct HeldParts {
-    /// How many of the locks their tokens held. For a new expiry, that is all of them or 0.
+    /// How many of the locks were held by their tokens. For a call that sets a new expiry, that is
+    /// all of them or 0.
     pub count: u32,
     /// For how many ms from the start of the call all of those are held.
     pub valid: f64,

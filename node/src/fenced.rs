@@ -86,8 +86,9 @@ impl Port {
         or_failure(call.unwrap_or_else(|| Err(completion::released(""))).map(Into::into))
     }
 
-    /// As `fencedStatus`, for a set. After the status 0, `failure` is the element at the index 1, and
-    /// the server is asked to confirm the refused lease.
+    /// As `fencedStatus`, for a set. If the script has refused a lock (status 0), `failure` is the
+    /// element at the index 1 of its reply, which names that lock. The server is then asked whether
+    /// that lease is still held.
     #[napi(catch_unwind)]
     pub fn fenced_set_status(&self, set: u32, status: i32, failure: String) -> Option<Failure> {
         let checked = self.set(set, |held| held.set.fenced_status(status.into(), &failure));

@@ -9,7 +9,7 @@ use crate::error::Failure;
 use crate::options::{millis, number, to_millis};
 use crate::port::{NodeOutcome, Port};
 
-/// The core's set, with what the port knows about it.
+/// A set of leases as the port stores it: the core's set, its leases' numbers and its loss watch.
 #[derive(Debug)]
 pub(crate) struct PortSet {
     pub(crate) set: LeaseSet,
@@ -34,7 +34,7 @@ impl Port {
         Float64Array::new(others.into_iter().flat_map(describe).collect())
     }
 
-    /// Makes a set of these leases, and returns its number. The leases keep theirs.
+    /// Makes a set of these leases, and returns its number. The leases' own numbers stay valid.
     #[napi(catch_unwind)]
     pub fn form_set(&self, leases: &[u32]) -> u32 {
         let is_known = |lease: &u32| self.lease(*lease, |_| ()).is_some();
@@ -81,8 +81,8 @@ impl Port {
         self.set(set, tokens).unwrap_or_default()
     }
 
-    /// Sends the reason of each loss under the set's own number, until its release begins. The
-    /// watch does not keep the loop alive.
+    /// Reports the reason of each loss to JavaScript, as an outcome with the set's number, until
+    /// the set's release begins. The watch does not keep the event loop alive.
     #[napi(catch_unwind)]
     pub fn watch_set(&self, set: u32) {
         let outcomes = self.outcomes().clone();
@@ -90,9 +90,9 @@ impl Port {
         self.set(set, |held| held.watch = Some(held.set.watch(lost)));
     }
 
-    /// Releases the leases that a set has left. At the end of a scope, it waits only for the locks
-    /// that have `confirmRelease`. The outcome arrives within `limit` ms, or without limit. An
-    /// outcome without error frees the numbers of the set and of its leases.
+    /// Releases the leases of a set that are not released yet. With `ends_scope`, it waits only for
+    /// the locks that have `confirmRelease`. The outcome arrives within `limit` ms, if that is
+    /// given. An outcome without error frees the numbers of the set and of its leases.
     #[napi(catch_unwind)]
     pub fn begin_release_set(&self, set: u32, ends_scope: bool, limit: Option<f64>) -> u32 {
         let end = if ends_scope { SetEnd::Leave } else { SetEnd::Release };

@@ -66,9 +66,9 @@ impl Lock {
         name.map_or(Cow::Borrowed(&self.inner), |name| Cow::Owned(self.inner.with_name(&name)))
     }
 
-    /// Joins this lock with others. An acquire returns the lease of this one, which has the others.
-    /// Each of those has one of the `names`, and the options of the entry at that index in `others`.
-    /// Without an entry, it has the options of this lock.
+    /// Combines this lock with the locks named `names`. An acquire returns this lock's lease, from
+    /// which `takeOthers` gets the other leases. The lock `names[i]` has the options of
+    /// `others[i]`, or those of this lock if `others` has no such entry.
     #[napi(catch_unwind)]
     pub fn with_others(
         &self,

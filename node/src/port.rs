@@ -32,7 +32,7 @@ pub(crate) enum NodeOutcome {
     Released(u32),
     /// The set with this number was released.
     SetReleased(u32),
-    /// A call by several tokens has ended.
+    /// A call on several locks by their owner tokens has ended.
     HeldLocks(HeldLocks),
     /// A lease was detached as this text.
     Detached(String),
@@ -432,7 +432,7 @@ struct Fetched {
     others: Vec<Delivery>,
     /// Leases to drop after JavaScript has their outcome.
     released: Vec<u32>,
-    /// Sets to drop then, with their leases.
+    /// Sets to drop, with their leases, after JavaScript has the outcome of their release.
     released_sets: Vec<u32>,
 }
 

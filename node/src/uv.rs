@@ -217,7 +217,8 @@ unsafe extern "C" fn on_prepare(handle: *mut UvHandle) {
     catch_panic(|| state.callbacks.before_sleep());
 }
 
-/// Closes the handles when the environment ends. Each takes one pass of the loop.
+/// Closes both libuv handles when the environment ends. libuv finishes a close only in a pass of
+/// the loop, so `free_handle` frees the state later.
 unsafe extern "C" fn on_end(_hook: sys::napi_async_cleanup_hook_handle, data: *mut c_void) {
     let state = data.cast::<WatchState>();
     // SAFETY: `state` is freed only in `free_handle`, after libuv has closed both handles.

@@ -45,7 +45,7 @@ pub(crate) enum LossFunction {
 struct LossListener {
     callback: Callback,
     mask: SignalMask,
-    /// The lock and the reason of each loss for which the callback has yet to run.
+    /// The losses for which the callback has yet to run, each as the lock's name and the reason.
     pending: VecDeque<(Arc<str>, LossReason)>,
 }
 

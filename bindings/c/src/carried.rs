@@ -1,5 +1,6 @@
-//! The further leases of an acquire of several locks. The first lease *carries* them: its checks,
-//! watches and release cover them, too, until the program takes them by `fencelock_lease_next`.
+//! An acquire of several locks gives the program only the first lock's lease. That lease *carries*
+//! the others: its checks, watches and release cover them, too, until the program takes them out
+//! with `fencelock_lease_next`.
 
 use std::collections::VecDeque;
 use std::iter;
@@ -14,19 +15,21 @@ use crate::lease_set::Set;
 #[derive(Default)]
 pub(crate) struct Carried {
     state: Mutex<State>,
-    /// How many leases the program has taken. A watch reads it to skip their losses.
+    /// How many leases the program has taken out. A loss watch of the first lease reads this count,
+    /// so that it doesn't report the losses of those leases.
     pub(crate) taken: Arc<AtomicUsize>,
 }
 
 #[derive(Default)]
 struct State {
     leases: VecDeque<Arc<blocking::Lease>>,
-    /// Whether `leases` was filled. It is filled only at the first use of the lease, as the core
-    /// needs the leases until the acquire is accepted.
+    /// Whether the other leases were moved from the core's first lease into `leases`. That happens
+    /// only at the first use, as the core needs them until the acquire is accepted.
     is_filled: bool,
     /// Whether a release has begun, after which the program gets no more leases.
     is_released: bool,
-    /// The set that was formed last, and the value of `taken` at that time.
+    /// The cached result of [`Carried::set`]. It is out of date once `taken` differs from its
+    /// count.
     formed: Option<(Arc<Set>, usize)>,
 }
 
@@ -62,8 +65,9 @@ impl Carried {
         self.state(first).leases.iter().cloned().collect()
     }
 
-    /// The set of `first` and the carried leases, and how many leases were taken before those.
-    /// `None` if no lease is carried.
+    /// Returns one set of `first` and the leases that it still carries, or `None` if it carries
+    /// none. The number is the value of `taken` when the set was built. From it, a loss watch works
+    /// out which members the program has taken out since.
     pub(crate) fn set(&self, first: &Arc<blocking::Lease>) -> Option<(Arc<Set>, usize)> {
         let mut state = self.state(first);
         let taken = self.taken.load(Ordering::Acquire);
@@ -74,8 +78,9 @@ impl Carried {
         state.formed.clone()
     }
 
-    /// Whether the set that was formed last is held, although it may have leases that were taken
-    /// since. Without this, a check after each `fencelock_lease_next` would take quadratic time.
+    /// Whether the cached set is held. It may still include leases that the program has taken out,
+    /// so only `true` is conclusive. Rebuilding the set for a check after each
+    /// `fencelock_lease_next` would take quadratic time.
     pub(crate) fn is_last_set_held(&self, first: &blocking::Lease) -> bool {
         let formed = self.state(first).formed.clone();
         formed.is_some_and(|(set, _)| set.inner.is_held())

@@ -50,8 +50,9 @@ impl Authority<'_> {
     }
 }
 
-/// Builds the call for a lease and those that it carries. Where one script can't check them all, it
-/// checks only the first lock, and warns once.
+/// Builds the fenced script's call for a lease and the other leases of its acquire that it still
+/// carries. If one script can't check all of their locks, the call checks only the first, and a
+/// warning is logged once per process.
 fn call_under(
     lease: &Lease,
     mark: Option<&[u8]>,
@@ -79,7 +80,7 @@ fn check_status_under(lease: &Lease, status: i64, failure: &str) -> Result<(), E
     let Some(set) = (status == 0).then(|| lease.carried_set()).flatten() else {
         return lease.inner.fenced().check_status(status, failure);
     };
-    // Without the refused lock's key, any of the leases may have ended.
+    // An empty `failure` doesn't say which lock was refused, so have the server confirm each lease.
     if failure.is_empty() {
         lease.with_carried().for_each(|each| each.confirm());
     }

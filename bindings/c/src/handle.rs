@@ -182,7 +182,7 @@ pub(crate) fn hand_out<T: Kind>(value: T) -> Result<*mut T::Opaque, Failure> {
     Ok(ptr::without_provenance_mut(usize::try_from(handle).unwrap_or(0)))
 }
 
-/// Whether a handle has the tag of this kind. It may have been freed.
+/// Whether a handle is tagged as a `T`. That doesn't tell whether the handle is still valid.
 pub(crate) fn is_of_kind<T: Kind>(handle: *const T::Opaque) -> bool {
     (handle.addr() as u64 ^ HANDLE_TAG) >> KIND_SHIFT == T::NUMBER
 }

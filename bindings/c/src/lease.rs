@@ -36,7 +36,8 @@ pub(crate) struct Lease {
     detached: AtomicBool,
     /// Whether a garbage collector has given the lease up, so that freeing it releases nothing.
     forgotten: AtomicBool,
-    /// Set if this is the first lease of an acquire of several locks.
+    /// Set on the first lease of an acquire of several locks. That lease *carries* the others: its
+    /// checks and its release cover them, until `fencelock_lease_next` hands them to the program.
     carried: Option<Box<Carried>>,
     pub(crate) listeners: Listeners,
 }
@@ -64,7 +65,7 @@ impl Lease {
         Self { of_loop: true, ..self }
     }
 
-    /// Resolves a handle for a call that takes no set.
+    /// Resolves the handle of a lease, and refuses that of a set from `fencelock_lease_join`.
     pub(crate) fn find(handle: *const fencelock_lease) -> Result<HandleRef<Self>, Failure> {
         if handle::is_of_kind::<Joined>(handle) {
             return Err(Failure::invalid("this call takes no set; pass one of its leases"));
@@ -85,8 +86,8 @@ impl Lease {
         self.detached.load(Ordering::Acquire)
     }
 
-    /// The leases that this one carries. A forked child gets `None`, as their list may be locked for
-    /// ever. There, this lease is lost itself.
+    /// The leases that this one carries. A forked child gets `None`, as a thread of the parent may
+    /// have held their mutex at the fork. In the child, this lease counts as lost anyway.
     pub(crate) fn carried(&self) -> Option<&Carried> {
         self.carried.as_deref().filter(|_| self.listeners.is_of_this_process())
     }
@@ -102,7 +103,8 @@ impl Lease {
         std::iter::once(self.inner.clone()).chain(carried.into_iter().flatten())
     }
 
-    /// Makes `fencelock_lease_next` give no more leases, as they end with this one.
+    /// Makes `fencelock_lease_next` give no more leases, as the carried ones are about to be
+    /// released with this one.
     pub(crate) fn stop_handing_out(&self) {
         if let Some(carried) = self.carried() {
             carried.stop_handing_out(&self.inner);
@@ -123,8 +125,9 @@ impl Lease {
         if self.carried().is_some() { self.check().is_ok() } else { self.inner.is_held() }
     }
 
-    /// Runs a call that ends only this lease, and then releases those that it carries. The call is
-    /// not made if one of those was lost.
+    /// Runs `end`, which acts on this lease only. If this lease is no longer held afterwards, the
+    /// leases that it carries are released, too. If this lease or one of those was lost before, the
+    /// call returns that loss and does not run `end`.
     pub(crate) fn end_alone<T>(
         &self,
         end: impl FnOnce(&blocking::Lease) -> Result<T, Error>,
@@ -183,8 +186,8 @@ impl Kind for Lease {
 
     fn retire(&self) {
         self.listeners.end();
-        // Only an event loop's lease and one that carries others need this call. Dropping any other
-        // lease releases it.
+        // Dropping a plain lease releases it. An explicit release is needed only to send it through
+        // the lease's event loop, or to release the carried leases together with it.
         if (self.of_loop || self.carried.is_some()) && !self.forgotten.load(Ordering::Acquire) {
             self.give_back();
         }
@@ -262,9 +265,9 @@ pub unsafe extern "C" fn fencelock_lease_slot(
 
 /// Gives the lease of the next lock that was acquired together with this one
 /// (`fencelock_options_add_lock`), in the order of the calls. NULL if none is left. It is a lease
-/// of its own, and has to be freed like any other. This lease no longer answers for it;
-/// `fencelock_lease_join` makes a set that does. Leases that the program does not take end with
-/// this one. Any thread.
+/// of its own, and has to be freed like any other. The checks and the release of `lease` no longer
+/// cover it; to cover both, make a set with `fencelock_lease_join`. Leases that the program does
+/// not take end with this one. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`.
 #[unsafe(no_mangle)]

@@ -12,7 +12,8 @@ use crate::handle::{self, HandleRef, Kind, Registry};
 use crate::lease::{Lease, fencelock_lease};
 use crate::losses::Listeners;
 
-/// The most leases of a set. It turns a wrong count into an error.
+/// The largest `count` that `fencelock_lease_join` accepts. The limit turns a garbage count into an
+/// error, before the array is read.
 const MAX_LEASES: usize = 1 << 24;
 
 /// A lease of a set. The reference is weak, as freeing the lease's own handle has to release it.
@@ -100,7 +101,7 @@ impl Holding {
 
     pub(crate) fn leases(&self) -> Leases<'_> {
         match self {
-            // A detached lease stands alone, as the detach has released the leases that it carried.
+            // Detaching a lease, to pass it to another process, has released those that it carried.
             Self::Lease(lease) if lease.is_detached() => Leases::One(lease),
             Self::Lease(lease) => lease.carried_set().map_or(Leases::One(lease), Leases::Set),
             Self::Joined(joined) => Leases::Set(joined.set.clone()),
@@ -135,16 +136,17 @@ impl Holding {
 }
 
 /// Joins `count` leases, at least one, into a set. They may belong to different clients. `*set` is
-/// a lease that answers for all of them in these calls:
+/// a `fencelock_lease` that stands for all of them in these calls:
 ///
 /// - `fencelock_lease_check`, `fencelock_lease_is_held`, `fencelock_lease_lost_reason` and
 ///   `fencelock_lease_remaining_ms`. The set is held while each lease that the program has not
 ///   released is held. It reports its first loss, even if that lease was released since.
-/// - `fencelock_lease_watch`, `fencelock_lease_on_lost` and their forms for each loss.
+/// - `fencelock_lease_watch`, `fencelock_lease_watch_each`, `fencelock_lease_on_lost` and
+///   `fencelock_lease_on_each_lost`.
 /// - `fencelock_release`, `fencelock_leave` and their other forms. They release the leases that are
-///   left, by one request for each part of the set, and one failure stops no other release. The
-///   result is the first loss, or else the first other error. If no lease is left, a release gives
-///   `FENCELOCK_NOT_HELD`, and `fencelock_leave` succeeds.
+///   left, in batches, and one failure stops no other release. The result is the first loss, or
+///   else the first other error. If no lease is left, a release gives `FENCELOCK_NOT_HELD`, and
+///   `fencelock_leave` succeeds.
 /// - `fencelock_fenced_call`, its packed form, and `fencelock_fenced_check`.
 ///
 /// Other calls refuse a set. Its events come from the client of the first lease.

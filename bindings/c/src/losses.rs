@@ -54,7 +54,8 @@ impl Listeners {
         self.generation == fork_generation()
     }
 
-    /// Locks one of the lists. A forked child gets `None`, as the list may be locked for ever.
+    /// Locks `watches` or `callbacks`. A forked child gets `None`, as a thread of the parent may
+    /// have held the mutex at the fork.
     fn open<'a, T>(&self, list: &'a Mutex<Vec<T>>) -> Option<MutexGuard<'a, Vec<T>>> {
         self.is_of_this_process().then(|| list.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -100,8 +101,8 @@ fn watch(
     let members = set.members.clone();
     let has_reported = AtomicBool::new(false);
     let watch = set.inner.watch(move |index, reason| {
-        // The first lease has index 0. It doesn't report the loss of a lease that the program has
-        // taken from it by `fencelock_lease_next`.
+        // Skip the leases that the program has taken out with `fencelock_lease_next` since the set
+        // was built. They leave in order, so they start at index 1, behind the first lease.
         let was_taken = carrier.as_ref().is_some_and(|(taken, skipped)| {
             (1..=taken.load(Ordering::Acquire) - skipped).contains(&index)
         });

@@ -103,8 +103,8 @@ pub unsafe extern "C" fn fencelock_options_new(
     })
 }
 
-/// Copies options, so that each can be changed alone; NULL gives the defaults. Free `*copy` with
-/// `fencelock_options_free`. Any thread.
+/// Copies options, so that a change of the copy doesn't affect the original. If `options` is NULL,
+/// the copy has the defaults. Free `*copy` with `fencelock_options_free`. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`.
 #[unsafe(no_mangle)]
@@ -468,9 +468,9 @@ pub unsafe extern "C" fn fencelock_options_set_adopt(
 /// thread.
 ///
 /// The acquire gives one lease, which carries the others until `fencelock_lease_next` takes them.
-/// It answers for those that it carries, as a set from `fencelock_lease_join` does: it reports
-/// their losses, and releases them together. It also renews, abandons and frees them. Its fencing
-/// token, slot and owner token are those of the first lock.
+/// Like a set from `fencelock_lease_join`, it reports the losses of the leases that it carries, and
+/// releases them together. It also renews, abandons and frees them. Its fencing token, slot and
+/// owner token are those of the first lock.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`; the acquire also fails with it if a lock is named twice.
 #[unsafe(no_mangle)]

@@ -365,8 +365,11 @@ impl Queue {
         Ok(())
     }
 
-    /// Begins the release of a set, and never blocks. Returns false if an event will report the
-    /// outcome. A caller that may not block makes its acquires on this queue's connection.
+    /// Begins the release of a set, and never blocks. Returns true if the release has succeeded
+    /// without a response, and false if an event with `userdata` will report its outcome.
+    ///
+    /// `may_block` only chooses the connection. A caller that may not block sends its acquires
+    /// through this queue's event loop, so its release goes there too, to stay in order with them.
     pub(crate) fn end_set(
         &self,
         set: &LeaseSet,

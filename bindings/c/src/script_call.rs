@@ -101,10 +101,11 @@ impl Kind for Call {
 /// holds, and the data must be on the lock's server. Otherwise `mark` is a key in any Redis, and they
 /// run if no greater token has used it. Does not block. Any thread.
 ///
-/// With a set from `fencelock_lease_join`, the commands run while all of its leases hold. That needs
-/// at most 500 locks, on one server and in one slot, and no mark: otherwise the call fails with
-/// `FENCELOCK_UNSUPPORTED`. A lease that carries others is checked in the same way where that is
-/// possible. Otherwise the script checks only its first lock, and the first such call logs a warning.
+/// With a set from `fencelock_lease_join`, the commands run only while every lease is still held,
+/// apart from those already released. That needs at most 500 locks, on one server and in one slot,
+/// and no mark: otherwise the call fails with `FENCELOCK_UNSUPPORTED`. The lease of several locks
+/// (`fencelock_options_add_lock`) is checked in the same way where that is possible. Otherwise the
+/// script checks only its first lock, and the first such call logs a warning.
 ///
 /// Errors: `FENCELOCK_LOST`, `FENCELOCK_NOT_HELD`. Without a mark, `FENCELOCK_UNSUPPORTED` if the
 /// lock lingers or is not on Redis. `FENCELOCK_INVALID_ARGUMENT`, also for a command that is empty,

@@ -44,7 +44,8 @@ pub fn lock_of(client: i64, name: &str, options: i64) -> Result<blocking::Lock, 
     Ok(Settings::of(pointer(options))?.apply_to(lock))
 }
 
-/// Returns the lease behind a handle, without those that it carries.
+/// Returns the lease behind a handle. After an acquire of several locks, that is only the first
+/// lock's lease.
 pub fn lease_of(handle: i64) -> Result<Arc<blocking::Lease>, Failure> {
     Ok(Lease::find(pointer(handle))?.inner.clone())
 }

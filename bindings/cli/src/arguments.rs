@@ -12,7 +12,8 @@ static SECRETS: LazyLock<Vec<String>> = LazyLock::new(|| {
         .collect()
 });
 
-/// Returns a word without its option, as in `--wait=VALUE`, `-w=VALUE` or `-wVALUE`.
+/// Returns the `VALUE` of `--wait=VALUE`, `-w=VALUE` or `-wVALUE`, or an argument that is no option
+/// as it is.
 fn value_of(word: &str) -> &str {
     match word.strip_prefix("--") {
         Some(long) => long.split_once('=').map_or(word, |(_, value)| value),
@@ -42,7 +43,7 @@ pub(crate) fn erase_urls() {
         // memory. No other thread exists that could read them.
         let original = unsafe { std::slice::from_raw_parts_mut(place, word.len() + 1) };
         if original[..word.len()] != *word {
-            // A dynamic loader that was called with `--argv0` has put another name in.
+            // The memory differs from the arguments, as after `ld.so --argv0`, so leave it alone.
             return;
         }
         // A mistyped URL can have its password anywhere before an `@`, or in any parameter.

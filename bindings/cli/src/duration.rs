@@ -11,13 +11,15 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     })
 }
 
-/// Parses `--server-timeout`. The engine would refuse the same times, but under another name.
+/// Parses `--server-timeout`. The engine checks the same range, but its error would use the
+/// library's name for the option.
 pub(crate) fn parse_server_timeout(text: &str) -> Result<Duration, String> {
     let range = Duration::from_nanos(1)..=Duration::from_secs(3600);
     parse_within(text, &range, "give a time above 0 and up to 1h")
 }
 
-/// Parses `--once-every`. The engine gets half of this period, and would name the range of that half.
+/// Parses `--once-every`. The range is checked here, as the engine gets only half of the period,
+/// and its error would state limits that are half of this option's.
 pub(crate) fn parse_once_every(text: &str) -> Result<Duration, String> {
     let range = Duration::from_millis(100)..=Duration::from_hours(732 * 24);
     parse_within(text, &range, "give the time from one run to the next: 100ms to 732d")

@@ -133,7 +133,8 @@ impl Server {
         Client::lazy(&self.url()?, self.options().observer())
     }
 
-    /// Runs a step without its warnings about the URL, which are left to the client that does the work.
+    /// Runs `step` with logging off. Otherwise a warning about the URL would appear twice: here,
+    /// and from the client that does the command's work.
     fn quietly<T>(&self, step: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
         self.log(Shown::Trust);
         tracing::subscriber::with_default(NoSubscriber::new(), step)

@@ -103,10 +103,12 @@ pub struct LockOptions {
     /// Whether a lease that is released inside a transaction stays held until that ends.
     #[uniffi(default = true)]
     pub until_commit: bool,
-    /// Whether the lock is an election's, whose waits have no default timeout.
+    /// Whether the lock belongs to a leader election. A wait for it then gets no default timeout
+    /// inside a database transaction.
     #[uniffi(default = false)]
     pub campaign: bool,
-    /// Whether the lock replaces another library's: it accepts an unsafe server, and is never kept.
+    /// Whether the lock belongs to a drop-in for another lock library. It then accepts a server
+    /// that can't keep locks, and its release never waits for a transaction's end.
     #[uniffi(default = false)]
     pub drop_in: bool,
 }

@@ -1,4 +1,9 @@
-//! The leases that a database transaction keeps. `fencelock::Transaction` has the rules.
+//! Holds locks until a database transaction ends. A lease that the program releases inside a
+//! transaction is *kept*: it stays held until the commit or rollback, so that the next holder sees
+//! the transaction's writes. `fencelock::Transaction` has the rules.
+//!
+//! The language refers to transactions by number. A function that takes several numbers gets all
+//! transactions that are open around the program's call.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -12,7 +17,7 @@ use crate::error::CallFailed;
 
 type Transaction = fencelock::Transaction<KeptLease>;
 
-/// A lease, and the handle by which the language knows it.
+/// A lease that a transaction keeps, and the handle by which Kotlin or Ruby refers to it.
 struct KeptLease {
     handle: i64,
     lease: Arc<blocking::Lease>,
@@ -27,9 +32,10 @@ impl AsRef<blocking::Lease> for KeptLease {
 /// What an acquire inside a transaction has to do.
 #[derive(Debug, uniffi::Record)]
 pub struct TransactionAcquire {
-    /// The handle of a kept lease, which takes the place of the acquire.
+    /// The handle of a lease of this lock that a transaction still holds. If there is one, use it
+    /// instead of acquiring the lock.
     pub lease: Option<i64>,
-    /// The timeout in ms of a wait for which the program gives none.
+    /// The timeout of the wait in ms, if the program gives none.
     pub default_timeout: Option<i64>,
 }
 

@@ -5,12 +5,13 @@ use fencelock::fenced::{ScriptCall, script_call, set_script_call};
 
 use crate::input::Input;
 
-/// What a call checks.
+/// Whose fencing tokens the script checks. That decides how [`encode_call`] reads a description.
 #[derive(Clone, Copy)]
 pub(crate) enum Holder {
-    /// One lease. The description has its fence and its lock's name.
+    /// One lease. The description has its fencing token and its lock's name.
     Lease,
-    /// A set. The description has the texts of `fenced_locks` in place of the name.
+    /// A set of leases. In place of a lock's name, the description has the results of the export
+    /// `fenced_locks` for each client, joined into one text.
     Set,
 }
 

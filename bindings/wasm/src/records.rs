@@ -54,7 +54,8 @@ impl Record {
         Self { number: 0.0, kind, subject, detail: 0, text: std::ptr::null(), length: 0, more: 0 }
     }
 
-    /// Builds the end of a call that has found `count` locks held, for this long.
+    /// Builds the record that ends a call by owner tokens. The tokens held `count` locks, all of
+    /// which last for `valid`. The record has that time in ms, and infinity for `Duration::MAX`.
     fn held(call: u32, count: u32, valid: Duration) -> Self {
         let number = if valid == Duration::MAX { f64::INFINITY } else { valid.as_secs_f64() * 1e3 };
         Self { number, detail: count, ..Self::new(kind::DONE, call) }

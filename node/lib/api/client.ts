@@ -84,8 +84,9 @@ export interface Inspection {
  *   `postgres://user@host/database`, `zookeeper://h1,h2,h3/path`, `kubernetes:` or `file:PATH`. Default: the environment
  *   variable `FENCELOCK_URL`.
  *   A client of ioredis, iovalkey or node-redis is accepted in place of the URL. Its address, login, TLS
- *   settings, database and key prefix are read once, and its `credentialsProvider` is taken over. Its connection only serves
- *   one check of its database. With `lazy`, the first acquire waits for that check if the client does not answer within 2 s.
+ *   settings, database and key prefix are read once, and its `credentialsProvider` is taken over. Its own connection is used
+ *   only once, to check which database it has selected. With `lazy`, the first acquire waits for that check if the client
+ *   does not answer within 2 s.
  * @param options The key prefix, timeouts (ms), TLS settings and a credentials function. They override those of a Redis client.
  * @returns A client for any number of locks. Close it at the end, or use `await using`.
  * @throws {InvalidArgumentError} The URL is missing, or the URL, the Redis client or an option can't be used. That includes a
@@ -118,7 +119,7 @@ async function connectLike(redis: RedisClient, options: ConnectOptions): Promise
     try {
         await check.wait(isLazy ? 0 : (options.connectTimeout ?? DEFAULT_CONNECT_TIMEOUT));
     } catch (error) {
-        // A lazy client is made for a server that may not be up yet.
+        // A lazy connect must succeed while the server is down, so leave the check to the acquires.
         if (isLazy && error instanceof UnavailableError) {
             client.databaseCheck = check;
             return client;
@@ -175,9 +176,17 @@ const clientsOfForgottenLeases = new Set<Client>();
 export class Client implements AsyncDisposable {
     #native: Native;
     #handles: LockHandles;
-    /** The check that each acquire has to await, if the Redis client did not answer a lazy `connect`. @internal */
+    /**
+     * The check of the Redis client's database, if that client did not answer during a lazy `connect`. Each acquire awaits it.
+     *
+     * @internal
+     */
     databaseCheck: DatabaseCheck | undefined;
-    /** Counts the uses of a client that is disconnected when it is idle. @internal */
+    /**
+     * Counts this client's running calls and leases. Set only on a shared client, which may be disconnected while it has none.
+     *
+     * @internal
+     */
     usage: Usage | undefined;
     /** The server's URL, without the password. */
     readonly server: string;
@@ -228,7 +237,7 @@ export class Client implements AsyncDisposable {
         this.#handles = fresh.#handles;
     }
 
-    /** Runs some work, during which the client is not restarted. @internal */
+    /** Runs `work`, and keeps this client from being disconnected as idle until it settles. @internal */
     keepConnected<T>(work: () => Promise<T>): Promise<T> {
         return this.usage ? this.usage.during(work) : work();
     }
@@ -257,7 +266,7 @@ export class Client implements AsyncDisposable {
         return this.dropInLocks([name], options)[0] as Lock;
     }
 
-    /** Like `dropInLock` for the names of one `lockAll`, whose options are converted only once. @internal */
+    /** Like `dropInLock`, for names that one `lockAll` acquires together. The options are converted only once for all. @internal */
     dropInLocks(names: readonly string[], options: DropInOptions): Lock[] {
         // The properties are listed, as V8 makes a new hidden class each time that a spread is followed by another property.
         const { ttl, label, slots, confirmRelease, expiry, token, outage = 0, pollInterval } = options;
@@ -433,6 +442,8 @@ export class Client implements AsyncDisposable {
     /**
      * Returns the holders of a lock and the number of its waiters, without changing the lock.
      *
+     * Await it before your next call on that lock: it can overtake other calls, or be overtaken.
+     *
      * @throws {InvalidArgumentError} The name can't be used.
      * @throws {UnavailableError} The server can't be reached.
      * @throws {DeniedError} The server refused the password or a command.
@@ -446,6 +457,8 @@ export class Client implements AsyncDisposable {
 
     /**
      * Returns the locks that any client holds or waits for, sorted by name.
+     *
+     * Await it before your next call on one of those locks: it can overtake other calls, or be overtaken.
      *
      * On Redis it scans all keys in small steps, whatever the pattern. It omits locks that only other libraries use,
      * and markers of finished jobs unless the pattern ends with `:done`.
@@ -476,6 +489,9 @@ export class Client implements AsyncDisposable {
 
     /**
      * Takes a lock away from its holder, and hands it to the first waiter.
+     *
+     * Await it before your next call on that lock. It can overtake other calls, or be overtaken, and could then free the lease
+     * that you acquire next.
      *
      * Use it when a holder hangs, and to test the handling of a lost lease. The holder loses its lease at once, with the reason
      * `refused`, but its work continues. Only a check of the fencing token rejects its late writes.
@@ -515,7 +531,8 @@ export class Client implements AsyncDisposable {
     }
 
     /**
-     * Deletes a probe, the test key that the program's Redis client has written. Returns whether this client has found it.
+     * Deletes a probe, the test key that the program's Redis client has written. Returns whether the key was there, which shows
+     * that both clients use the same keys.
      *
      * @internal
      */

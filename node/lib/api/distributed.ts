@@ -128,7 +128,7 @@ export class DistributedLock {
     /** The underlying lock, which the first acquire creates. */
     #lock: Lock | undefined;
     readonly #createLock: () => Lock;
-    /** The check of the Redis client whose settings name the server, if the program has given one. */
+    /** If the program has given a Redis client: the check that it uses the database which its settings name. */
     readonly #databaseCheck: DatabaseCheck | undefined;
     readonly #timeout: number;
     /** How many calls of `acquire` are pending. */
@@ -420,7 +420,7 @@ function expireUnlessReleased(lease: Lease): void {
     setTimeout(end, lease.remaining()).unref?.();
 }
 
-/** Returns the check of a Redis client's database, which the locks with the same fencelock client share. */
+/** Returns the check that a Redis client uses the database of `client`. Locks with the same two clients share one check. */
 function databaseCheckOf(redis: RedisClient, client: Client): DatabaseCheck {
     let check = databaseChecks.get(redis);
     if (check?.client !== client) {

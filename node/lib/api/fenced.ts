@@ -67,7 +67,7 @@ export function fenced(redis: RedisClient, holder: Lease | Leases | FencedTarget
 /** Runs Redis commands under the fencing token of one lease, or those of a set. {@link fenced} creates it. */
 export class Fenced {
     readonly #send: SendScript;
-    /** For a set, this has only the name of its first lock and the mark. */
+    /** The lock's name, the fencing token and the mark. For a set, only the mark and the name of its first lock are meaningful. */
     readonly #target: FencedTarget;
     readonly #held: Lease | LeaseSet | undefined;
 
@@ -129,7 +129,8 @@ export class Fenced {
     /** Returns the error for a reply whose status is 0 or negative. */
     #failureOf(status: number, reply: unknown[]): Failure | null {
         if (this.#held instanceof LeaseSet) {
-            // After a refusal, the script names the lock.
+            // The text of a failed command is at the index `-status`. With the status 0, the refused lock's key is at the index
+            // 1.
             return this.#held.fencedStatus(status, String(reply[Math.max(-status, 1)]));
         }
         if (status === 0) {

@@ -11,14 +11,17 @@ export interface Remains {
     /** The lease's number in the engine. */
     readonly number: number;
     readonly lock: Lock;
-    /** The controller of the lease's signal, until the loss. The program may have nothing but a listener on that signal. */
+    /**
+     * The controller of the lease's signal, until the loss. It outlives the `Lease`, as the program may still listen to the
+     * signal.
+     */
     controller: AbortController | undefined;
     /**
-     * Keeps the `Lease` alive until its loss, if it is watched and not renewed. Once that lease was collected, the engine would not
-     * report its expiry.
+     * The `Lease` itself, if it is watched and not renewed. This reference prevents its garbage collection until the loss, as
+     * the engine would not report the expiry of a collected lease.
      */
     kept: object | undefined;
-    /** The count that keeps the lease's client connected, until the release. */
+    /** The client's count of uses. It includes this lease until the release, so that the client is not disconnected as idle. */
     usage: Usage | undefined;
 }
 

@@ -1,11 +1,15 @@
 /**
- * Bounds the connections of the clients that are made from Redis clients. A program may make a Redis client for each request, with
- * its tenant's prefix or login, and can close only that one.
+ * Limits the connections of the fencelock clients that are made from the settings of Redis clients. A program may make a Redis
+ * client for each request, with its tenant's prefix or login. It can close that Redis client, but not fencelock's, so idle ones
+ * are disconnected here.
  */
 
 import { setTimeout } from "../base/globals.js";
 
-/** How many idle clients stay connected without an open Redis client. A Redis client may move among Redis's 16 databases. */
+/**
+ * How many idle clients stay connected although no open Redis client uses them. 16 allows for one Redis client that moves among
+ * all of Redis's default databases.
+ */
 const MAX_IDLE_CLIENTS = 16;
 /** How often idle clients are looked for, in ms, while too many are connected. */
 const SWEEP_INTERVAL_MS = 1000;
@@ -18,7 +22,7 @@ let isSweepScheduled = false;
 /** Counts the calls and leases of one client, which is disconnected only while it has none. @internal */
 export class Usage {
     #count = 0;
-    /** Orders the clients by the start of their last use. */
+    /** The sequence number of this client's latest use. The least recently used clients are disconnected first. */
     #usedAt = 0;
     readonly #isWanted: () => boolean;
     readonly #disconnect: () => void;

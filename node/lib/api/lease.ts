@@ -14,7 +14,7 @@ import { redlockLeftovers } from "./redlock-leftovers.js";
 /** How many ms the end of a scope waits for the server to confirm the release. @internal */
 export const RELEASE_TIMEOUT_MS = 1000;
 
-/** How many numbers `takeOthers` returns for each lease. */
+/** How many numbers `takeOthers` returns for each lease: its number in the engine, its fencing token, and the ms that it waited. */
 const NUMBERS_PER_LEASE = 3;
 
 /**
@@ -368,7 +368,12 @@ export class Lease implements AsyncDisposable {
         }
     }
 
-    /** Publishes a loss that the release of the lease's set has reported. The lease itself may only know that it was released. @internal */
+    /**
+     * Publishes this lease's loss, which the release of its set has found. The reason is passed in, as the lease's own state
+     * may only say that it was released.
+     *
+     * @internal
+     */
     publishLossInSet(reason: LossReason): void {
         if (this.#mustPublishLoss) {
             const known = this.#errorIfNotHeld();

@@ -61,7 +61,8 @@ export interface Leases extends Array<Lease>, AsyncDisposable {
     /**
      * Releases the leases that are left at the end of an `await using` scope. It waits for the server as a single lease does.
      *
-     * @throws {LockLostError} A lease was lost, and neither a `check` nor a fenced write has thrown the first loss.
+     * @throws {LockLostError} A lease was lost. The error is left out if a `check` or a fenced write has already thrown the
+     *   first loss.
      */
     [Symbol.asyncDispose](): Promise<void>;
 }
@@ -70,13 +71,20 @@ export interface Leases extends Array<Lease>, AsyncDisposable {
 const setsBySignal = new WeakMap<AbortSignal, LeaseSet>();
 const setsByArray = new WeakMap<object, LeaseSet>();
 
-/** Frees the numbers of sets that were garbage-collected before their release. The program may still have their leases. */
+/**
+ * Frees the engine's set when a `LeaseSet` is garbage-collected before its release. The leases stay held, as the program may
+ * still use them one by one.
+ */
 const collected = new FinalizationRegistry((number: number) => {
     unwatch(number);
     port.forgetSet(number);
 });
 
-/** The engine's set behind a {@link Leases}. Its internal calls have the names and meanings of those of a {@link Lease}. @internal */
+/**
+ * Implements {@link Leases} by a set in the engine. Its members mean the same as those of a {@link Lease} with the same name.
+ *
+ * @internal
+ */
 export class LeaseSet {
     /** At least one lease. */
     readonly members: readonly Lease[];
@@ -101,8 +109,8 @@ export class LeaseSet {
     }
 
     /**
-     * Returns the program's view of this set. The calls are hidden properties of a plain array: a subclass would differ from an
-     * array in comparisons, and libraries that copy arrays would call its constructor.
+     * Returns the array that the program gets. The set's methods are non-enumerable properties of a plain array: a subclass
+     * would differ from an array in comparisons, and libraries that copy arrays would call its constructor.
      */
     toLeases(): Leases {
         const method = (value: () => unknown) => ({ value, configurable: true, writable: true });
@@ -159,7 +167,10 @@ export class LeaseSet {
         return failure?.reason === undefined ? undefined : (toError(failure) as LockLostError);
     }
 
-    /** Returns each lost lease with the reason, also those that a release has found. */
+    /**
+     * Returns each lost lease with its reason. After a release that has failed, that includes the losses which the release
+     * found. After a successful release or `abandon`, the result is empty, as the engine's set is gone.
+     */
     losses(): [Lease, LossReason][] {
         const reasons = new Map(this.#isReleased ? [] : port.setLosses(this.#number));
         return this.members.flatMap((lease): [Lease, LossReason][] => {
@@ -221,7 +232,10 @@ export class LeaseSet {
         return call;
     }
 
-    /** Returns the error for the status of the fenced script. The program may have released the set since the call. */
+    /**
+     * Returns the error for the fenced script's status, or `null` for a success. It also works if the set was released while
+     * the script ran.
+     */
     fencedStatus(status: number, failure: string): Failure | null {
         return this.#isReleased
             ? native.fencedStatus(this.name, status, failure)
@@ -268,7 +282,7 @@ export class LeaseSet {
         }
     }
 
-    /** Releases the leases at the end of a scope, and returns the error of the first loss. */
+    /** Releases the leases at the end of a scope. If a lease was lost, the error of the first loss is returned instead of thrown. */
     async end(): Promise<LockLostError | undefined> {
         try {
             await this.#release(true);
@@ -279,7 +293,8 @@ export class LeaseSet {
             if (!(error instanceof FencelockError)) {
                 throw error;
             }
-            // The body has released the set, or the server did not confirm a release, which the engine logs.
+            // Ignore the other errors: the program has already released the set, or the server did not confirm a release, which
+            // the engine logs.
         }
         return undefined;
     }

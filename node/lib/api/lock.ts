@@ -214,7 +214,7 @@ export class Lock {
         return this.#awaitGrant(number, signal, checked) as Promise<Lease>;
     }
 
-    /** Returns for how many ms a wait without a timeout outlasts an outage. */
+    /** Returns for how many ms of a server's outage an acquire without a timeout keeps waiting. */
     #outageLimit(): number {
         return this.#options.outlastOutage ? Number.POSITIVE_INFINITY : OUTAGE_LIMIT_MS;
     }

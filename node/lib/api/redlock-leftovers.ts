@@ -1,6 +1,7 @@
 /**
- * The members of redlock's signal and lock, for untyped code that has moved to fencelock's own API. Its `if (signal.aborted)` now
- * tests a lease, and `undefined` would let a write pass after a loss. The members have no declarations, so TypeScript refuses them.
+ * Gives leases the members of redlock's signal and lock, for untyped code that has moved from redlock to fencelock's own API.
+ * There, `using` passes a lease where redlock passed a signal. A leftover `if (signal.aborted)` would read `undefined`, and let
+ * a write pass after a loss. The members have no declarations, so TypeScript refuses them.
  */
 
 import { UnsupportedError } from "../base/error.js";
@@ -41,7 +42,7 @@ export function redlockLeftovers<T extends object>(heldOf: (owner: T) => Held): 
         },
     });
     return {
-        // A release aborts neither redlock's signal nor ours.
+        // `aborted` stays false after a release, as it does in redlock.
         aborted: getter("aborted", "lease.signal.aborted", (held) => held.signal.aborted),
         error: getter("error", "lease.signal.reason", (held) => held.signal.reason),
         expiration: getter("expiration", "lease.remaining()", (held) => {

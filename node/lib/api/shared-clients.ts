@@ -15,7 +15,7 @@ interface Reading {
     readonly client: Client;
 }
 
-/** The clients of URLs, which last as long as the process. */
+/** The shared clients that were made from a URL, by that URL. They last as long as the process. */
 const urlClients = new Map<string, Client>();
 const fixedLoginClients = new Map<string, WeakRef<Client>>();
 const collected = new FinalizationRegistry(([clients, key]: [Map<string, WeakRef<Client>>, string]) => {
@@ -27,7 +27,10 @@ const collected = new FinalizationRegistry(([clients, key]: [Map<string, WeakRef
 const clientsByCredentials = new WeakMap<CredentialsFunction, Map<string, WeakRef<Client>>>();
 /** Programs create a lock for each request, so a Redis client's settings are only read again when their summary changes. */
 const clientsByRedisClient = new WeakMap<RedisClient, Reading>();
-/** For each fencelock client, the latest Redis client whose settings have selected it. */
+/**
+ * For each fencelock client, the Redis client whose settings led to it last. While that one is open and still leads there, the
+ * fencelock client is not disconnected as idle.
+ */
 const owners = new WeakMap<Client, WeakRef<RedisClient>>();
 
 /** Returns the shared client for this URL. @internal */

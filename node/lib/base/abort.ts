@@ -1,4 +1,7 @@
-/** Shares one listener among all waits on an abort signal, as a signal searches all its listeners at each change. */
+/**
+ * The one listener that all waits on an abort signal share. A listener for each wait would take quadratic time, as a signal
+ * searches its listeners whenever one is added or removed.
+ */
 
 interface SharedListener {
     readonly callbacks: Set<() => void>;

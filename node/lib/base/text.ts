@@ -19,7 +19,11 @@ export function withoutPassword(text: string): string {
     return PASSWORD.test(text) ? "<URL>" : text;
 }
 
-/** Replaces each text with a password that a message quotes, and any other password in it. @internal */
+/**
+ * Hides the passwords in a message. A quoted text that has one becomes `"<URL>"`, and a password outside of quotes `***`.
+ *
+ * @internal
+ */
 export function hidePasswords(message: string): string {
     return message
         .replace(QUOTED_TEXT, (text) => (PASSWORD.test(text) ? '"<URL>"' : text))

@@ -141,5 +141,10 @@ export function exposeMessage(error: Error): void {
     });
 }
 
-/** The client that has acquired each lock object of redlock. @internal */
+/**
+ * For each `Lock` object of the redlock drop-ins, the fencelock client that acquired it. Its release and extensions must reach
+ * the same server and database, even if the Redis client has moved since.
+ *
+ * @internal
+ */
 export const takers = new WeakMap<object, Client | undefined>();

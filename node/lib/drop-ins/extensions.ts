@@ -16,7 +16,7 @@ export interface Extension {
     readonly outage: number;
     /** Aborts when the Redis client is closed. */
     readonly closed: AbortSignal | undefined;
-    /** Default `SET`, which may shorten the lock. */
+    /** How the new expiry is applied. The default, `SET`, may shorten the lock; `AT_LEAST` never does. */
     readonly action?: TokenAction;
 }
 
@@ -24,7 +24,10 @@ interface Expiring {
     expiration: number;
 }
 
-/** The results of the running extensions, by the value of their lock. The server carries them out in the order of their calls. */
+/**
+ * For each lock, by its `value`: an upper limit for the expiration that each running extension will return. The server runs
+ * extensions in the order of their calls, so a later, shorter one lowers the limits of the earlier ones.
+ */
 const running = new Map<string, Set<Expiring>>();
 
 /**

@@ -1,7 +1,8 @@
 /**
- * Makes sure that a drop-in locks in the same place as its Redis client: the same server, database and prefix. The client's settings
- * name that place, but a selected database, a wrapper or a proxy can lead the client elsewhere. Old and migrated processes would then
- * hold a lock together. So the client writes a probe, and the acquire is refused unless fencelock finds that key.
+ * Makes sure that a drop-in locks in the same *place* as its Redis client: the same server, database and prefix. The client's
+ * settings name that place, but a selected database, a wrapper or a proxy can lead the client elsewhere. A process with the
+ * replaced library and one with the drop-in could then both hold a lock. So the Redis client writes a *probe*, a short-lived
+ * test key, and the acquire is refused unless fencelock finds that key.
  *
  * The check precedes the first acquire, and the first after a change of the settings. It precedes each acquire if the client has a
  * wrapper, or has sent a `SELECT`: such a client can switch databases without fencelock noticing.
@@ -24,7 +25,7 @@ import { type Caller, findWrappedMethod, writeThroughWrapper } from "./wrappers.
 export interface Wanted {
     /** The client that the program has given. */
     readonly given: AnyClient;
-    /** The result of `lockingClient`. */
+    /** The fencelock client that will take the lock, as `lockingClient` returns it. */
     readonly client: Client;
     readonly caller: Caller;
     /** The name of the first lock. */
@@ -40,7 +41,7 @@ type Check = Wanted & { readonly name: string; readonly redis: RedisClient & Unt
 /** What is known about one Redis client. */
 interface Place {
     readonly session: Session;
-    /** The fencelock client that the last successful check has compared with this Redis client. */
+    /** The fencelock client that found this Redis client's keys in the last successful check. */
     passed?: Client;
     /** The last check that is still running. */
     running?: { readonly client: Client; readonly socket: unknown; readonly result: Promise<void> } | undefined;
@@ -66,8 +67,8 @@ function describeCheck(wanted: Wanted): Check | undefined {
 }
 
 /**
- * Checks where a client locks, if a check is due. Otherwise it returns `undefined`, so that the caller need not await: later calls
- * would overtake it meanwhile.
+ * Checks that the Redis client and fencelock use the same keys. If no check is due, it returns `undefined` instead of a
+ * promise: a needless `await` would let later calls overtake the caller.
  *
  * @throws {InvalidArgumentError} The client's keys are not where its settings say.
  * @throws {UnavailableError} The client could not send the probe.
@@ -119,7 +120,7 @@ function hasSameSettings({ client, given, database }: Check): boolean {
     return client.hasKeysOf(lockingClient(given, database));
 }
 
-/** Checks the place of leases that are already granted, and releases them unless it is right. */
+/** Checks the place after the grant. The leases are released if the check fails, or if they have expired meanwhile. */
 async function checkLeases(check: Check, leases: Lease[]): Promise<void> {
     try {
         if (!hasSameSettings(check)) {
@@ -143,7 +144,8 @@ function checkIfDue(check: Check): Promise<void> | undefined {
     if ((!hasSign && place.passed?.hasKeysOf(client)) || redis.isOpen === false || signal?.aborted) {
         return undefined;
     }
-    // ioredis may drop the commands of a broken connection without an error, and no later check must wait for those.
+    // Ignore a check that began on an earlier socket. It may never end, as ioredis can drop the commands of a broken connection
+    // without an error.
     let running = place.running?.socket === redis.stream ? place.running : undefined;
     if (hasSign || running?.client !== client) {
         // Waiting for the previous check keeps acquires in the order of their calls.
@@ -168,7 +170,8 @@ async function compareKeys(check: Check, wrapped: string | undefined): Promise<v
     const found = await Promise.all(
         probes.map((probe) =>
             client.deleteProbe(probe).catch((error) => {
-                // An ACL may allow the probe's key, but not the keys of its queue.
+                // An ACL may allow the probe's key, but not the queue keys that fencelock's script also uses. The result is
+                // then `undefined`, which proves nothing.
                 if (!(error instanceof DeniedError)) {
                     throw error;
                 }
@@ -177,7 +180,8 @@ async function compareKeys(check: Check, wrapped: string | undefined): Promise<v
     );
     if (found.includes(false)) {
         if (wrapped === undefined && (await isProbeGone(check.redis, probes[0] as Probe, check.database))) {
-            // The check has not passed, so the next acquire repeats it.
+            // The probe has vanished for the Redis client too, as by eviction, so it proves nothing. `place.passed` is not set,
+            // so the next acquire checks again.
             return await compareDatabases(check);
         }
         const prefixAdvice = "if it adds a prefix, give the drop-in `await connect(url, { prefix })`";
@@ -224,7 +228,8 @@ async function writeProbes(check: Check, wrapped: string | undefined): Promise<P
         if (reply === QUEUED) {
             throw retryableError(check, "has an open transaction, which prevents the check of its keys");
         }
-        // Any other reply comes from a mock, unless a wrapper has changed it.
+        // A reply other than the token comes from a mock, which has written nothing. But a wrapper may alter a real reply, so
+        // its probe always counts.
         if (reply === probe.token || wrapped !== undefined) {
             probes.push(probe);
         }

@@ -59,7 +59,10 @@ export interface TimeoutOptions {
     acquireTimeout?: number | undefined;
     /** Limits the wait to the total of the pauses between this many attempts; 1 makes one attempt. Default: no limit. */
     acquireAttemptsLimit?: number | undefined;
-    /** The length of one pause for `acquireAttemptsLimit`, and between polls for a release that sends no message. Default 10. */
+    /**
+     * The ms that each attempt of `acquireAttemptsLimit` stands for. A waiter also polls at this interval, to notice a release
+     * by redis-semaphore itself, which notifies nobody. Default 10.
+     */
     retryInterval?: number | undefined;
     /** With 0, the lock expires after `lockTimeout`. Otherwise it is renewed at each third of that time. */
     refreshInterval?: number | undefined;
@@ -105,7 +108,7 @@ export class LostLockError extends Error {}
 
 /** The result of one acquire: its leases, or only their owner tokens once they are abandoned. */
 interface Holding {
-    /** The client that has acquired the lock; `undefined` for a lock that is being taken over. */
+    /** The client that has acquired the lock; `undefined` if it was acquired elsewhere, as with `acquiredExternally`. */
     client: Client | undefined;
     readonly tokens: string;
     leases: Lease[];

@@ -212,8 +212,8 @@ function checkDuration(duration: number): void {
 }
 
 /**
- * Refuses a string in place of the array, which only redlock 4 accepts. redlock 5 would lock each letter, and so would not exclude
- * the drop-in.
+ * Refuses a string in place of the array, which only redlock 4 accepts. redlock 5 takes each letter of a string for a resource.
+ * If the drop-in locked the whole string, the two would not exclude each other.
  */
 function checkResources(resources: unknown): void {
     if (!Array.isArray(resources)) {
@@ -275,7 +275,7 @@ export class Redlock5 extends EventEmitter {
     /** The constructor's settings, with their defaults. */
     readonly settings: Required<Omit<Options, "db">> & Pick<Settings, "db">;
     readonly #givenClient: AnyClient;
-    /** The votes of a successful attempt, which all calls share. */
+    /** The `ExecutionStats` that redlock reports for a successful attempt. They are always the same, so all calls share them. */
     #success: Promise<ExecutionStats> | undefined;
     /** The database that replaces that of the client. @internal */
     protected database: number | undefined;
@@ -519,14 +519,18 @@ export class Redlock5 extends EventEmitter {
     }
 }
 
-/** The context of a routine. The expiration of its lock follows the engine's renewals. */
+/** The second argument of the routine of a `using`. Reading its `lock` updates `lock.expiration` from the engine's renewals. */
 class Context {
     declare lock: Lock;
     extensions = 0;
     #lock: Lock;
     readonly #expiration: (leases: Lease[]) => number;
 
-    /** `lock` is an own property, so that a spread copies it. All contexts share its accessors, and so one hidden class. */
+    /**
+     * The descriptor of the property `lock`. It is defined on each context instead of the prototype, so that `{ ...context }`
+     * copies the lock. All contexts use the same getter and setter, as new functions would give each its own hidden class in
+     * V8.
+     */
     static readonly #LOCK: PropertyDescriptor & ThisType<Context> = {
         get() {
             const leases = renewing.get(this.#lock?.value);
@@ -548,7 +552,7 @@ class Context {
         Object.defineProperty(this, "lock", Context.#LOCK);
     }
 
-    /** Releases the lock of a context, without asking the engine for its expiration. */
+    /** Releases a context's lock. It bypasses the getter `lock`, which would needlessly ask the engine for the expiration. */
     static release(context: Context): Promise<ExecutionResult> {
         return context.#lock.release();
     }

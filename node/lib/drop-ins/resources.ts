@@ -18,7 +18,12 @@ export interface Timing {
 /** @internal */
 export const DEFAULTS = { driftFactor: 0.01, retryCount: 10, retryDelay: 200, retryJitter: 100 };
 
-/** Returns the defaults, each replaced by the given setting if that is a number. Without a change, they are not copied. @internal */
+/**
+ * Returns the defaults, each replaced by the given setting if that is a number. If none differs, the result is `defaults`
+ * itself.
+ *
+ * @internal
+ */
 export function withNumbers<T extends object>(defaults: T, given: object | null | undefined): T {
     let settings = defaults;
     for (const name in defaults) {
@@ -65,7 +70,12 @@ function nameOf(resource: unknown): string {
     return String(resource);
 }
 
-/** Returns the mean of redlock's pauses in ms. Each is the delay plus or minus the jitter at most, but never negative. @internal */
+/**
+ * Returns the mean of redlock's pauses between retries, in ms. Each is `retryDelay` plus a random time within ±`retryJitter`,
+ * and 0 if that is negative.
+ *
+ * @internal
+ */
 export function meanPauseOf({ retryDelay, retryJitter }: Timing): number {
     const jitter = Math.abs(retryJitter);
     const longest = Math.max(retryDelay + jitter, 0);

@@ -1,6 +1,7 @@
 /**
- * Finds an object around a Redis client, or a client with its own version of a method which the replaced library calls. fencelock's
- * connections bypass such a wrapper. Only the server can tell whether it changes the keys, so a probe is written through it.
+ * Detects a *wrapper*: an object around a Redis client, or a client that overrides a method which the replaced library calls.
+ * fencelock's connections bypass a wrapper. Only the server can tell whether the wrapper changes the keys, so a *probe*, a
+ * short-lived test key, is written through it.
  */
 
 import { createHash } from "node:crypto";
@@ -65,10 +66,13 @@ export function findWrappedMethod(given: AnyClient, caller: Caller): string | un
     return undefined;
 }
 
-/** The results of {@link libraryOf}. Only the prototypes are cached, as tests patch their methods. */
+/** The results of {@link libraryOf}, by the client's prototype. Methods are not cached, as a program's tests may patch them. */
 const libraries = new WeakMap<object, UntypedFields>();
 
-/** Returns the prototype of the library's class. A proxy may hide that class, and then each method counts as its own. */
+/**
+ * Returns the prototype of the Redis library's own class: the most basic one that defines `duplicate`. If a proxy hides that
+ * class, the result is empty, so every method counts as overridden.
+ */
 function libraryOf(prototype: object): UntypedFields {
     let library = libraries.get(prototype);
     if (library === undefined) {

@@ -7,7 +7,12 @@ import { executionAsyncResource } from "node:async_hooks";
 import { module, native } from "#binary";
 import { port } from "./port.js";
 
-/** Writes the requests now. A drop-in does so after each release or extension, as the replaced libraries do. @internal */
+/**
+ * Sends the batched requests now. A drop-in does so after each release or extension, as the replaced libraries send theirs at
+ * once.
+ *
+ * @internal
+ */
 export function flushRequests(): void {
     native.flushRequests(port);
 }

@@ -59,7 +59,10 @@ export class LockHandles {
         return handle;
     }
 
-    /** Like `get`, for locks that are only acquired together. The names after the first are validated when the locks are joined. */
+    /**
+     * Like `get`, for locks that are only acquired together. With the native module, all names share the first one's handle,
+     * and the other names are validated later, when the locks are combined.
+     */
     getAll(names: readonly string[], options: NamedOption[]): NativeLock[] {
         let first: NativeLock | undefined;
         return names.map((name) => {

@@ -114,7 +114,7 @@ export function kindOf(value: unknown): ClientKind | undefined {
     return "masters" in client ? "node-redis-cluster" : undefined;
 }
 
-/** Whether a client has a connection. It is false for a proxy that was revoked. @internal */
+/** Whether a client has a connection. A revoked `Proxy` of a client throws at each access, and counts as not connected. @internal */
 export function isConnected(client: RedisClient & UntypedFields): boolean {
     try {
         return client.status === "ready" || client.isOpen === true || client.connected === true;
@@ -129,7 +129,12 @@ export function selectedDatabase(client: RedisClient & UntypedFields): number | 
     return client.prevCondition?.select ?? client.condition?.select ?? client.selected_db;
 }
 
-/** Returns the settings that programs change in a client that is in use. It is much cheaper than reading them all. @internal */
+/**
+ * Returns the few settings that programs change on a live client, such as its database. Comparing them detects a change much
+ * more cheaply than reading all settings.
+ *
+ * @internal
+ */
 export function summarizeSettings(client: RedisClient & UntypedFields): unknown[] {
     const { options = {}, connection_options: socket = options.socket ?? options } = client;
     const login = options.redisOptions ?? options;

@@ -34,7 +34,8 @@ export class DatabaseCheck {
     /**
      * Create the check right after the fencelock client, without an `await` in between.
      *
-     * @param client Looks for a probe if the server names no database. It needs the Redis client's prefix.
+     * @param client The fencelock client, with the same prefix as `redis`. If the server doesn't report the selected database,
+     *   `redis` writes a test key, which this client has to find. `undefined` skips that test.
      */
     constructor(
         redis: RedisClient,
@@ -45,7 +46,7 @@ export class DatabaseCheck {
     }
 
     /**
-     * Waits for the check, for `timeout` ms at most. Returns no promise once it has passed.
+     * Waits for the check. The limit is `timeout` ms, but at least `MIN_WAIT_MS`. Returns `undefined` once the check has passed.
      *
      * @throws {InvalidArgumentError} The Redis client uses another database than its settings say.
      * @throws {UnavailableError} The Redis client has not answered in time.
@@ -56,7 +57,8 @@ export class DatabaseCheck {
 
     async #wait(limit: number, signal: AbortSignal | undefined): Promise<void> {
         const { promise: overdue, reject } = Promise.withResolvers<never>();
-        // After a stall of the event loop, timers run before replies that have arrived are read.
+        // After a stall of the event loop, timers run before sockets are read. `setImmediate` lets a reply that has already
+        // arrived win over the timeout.
         const timer = setTimeout(() => setImmediate(() => reject(unansweredError(limit))), limit);
         this.#waitingCount += 1;
         this.#running ??= this.#compareOnceAnswered();
@@ -110,7 +112,10 @@ function needsNoQuestion(redis: UntypedFields): boolean {
     return isIdle || redis.isOpen === false || redis.closing === true || Boolean(redis.condition?.subscriber);
 }
 
-/** Whether fencelock finds a key that the Redis client has written. It is also true for a mock, and for a forbidden or evicted key. */
+/**
+ * Whether fencelock finds a test key that the Redis client has written. A test that proves nothing also gives true: the Redis
+ * client is a mock, or the key is forbidden or was evicted.
+ */
 async function findsProbe(redis: RedisClient, client: Client): Promise<boolean> {
     const probe = probeBeside("connect");
     try {

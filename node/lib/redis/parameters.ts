@@ -1,6 +1,6 @@
 /**
- * Finds fencelock's own URL parameters in a Redis client that was made from such a URL. They are not followed: other lock
- * libraries ignore them, and would then not be excluded.
+ * Finds fencelock's own URL parameters in a Redis client that was made from such a URL. fencelock doesn't apply them. Another
+ * lock library on that client ignores them, so the two could use different keys, and not exclude each other.
  */
 
 import { InvalidArgumentError } from "../base/error.js";
@@ -48,7 +48,7 @@ export function ignoredParameters(sources: unknown[], applied: { prefix: unknown
             return false;
         }
         if (isPrefix(name)) {
-            // Beside the client's own key prefix, `prefix` is the option of another library, such as a queue.
+            // If the client has a key prefix of its own, assume that `prefix` is meant for another library, such as a queue.
             return String(applied.prefix ?? "") === "";
         }
         const normalized = normalize(name);
@@ -68,7 +68,11 @@ function entriesOf(source: unknown): [string, unknown][] {
     return [...new URL(source.replace(/^[^?]*/, "redis://host")).searchParams];
 }
 
-/** Refuses parameters that have no effect, unless an option replaces them. @internal */
+/**
+ * Throws for a fencelock parameter in a Redis client's URL, where it has no effect, unless `options` has the same setting.
+ *
+ * @internal
+ */
 export function refuseParameters(ignored: string[], options: object = {}): void {
     const given = Object.entries(options).flatMap(([name, value]) => (value === undefined ? [] : [normalize(name)]));
     const name = ignored.find((one) => !given.includes(isPrefix(one) ? "prefix" : normalize(one)));

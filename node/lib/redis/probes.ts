@@ -20,7 +20,12 @@ export function probeBeside(lock: string): Probe {
     return { key: `${[...lock].slice(0, PROBE_NAME_LENGTH).join("")}:probe-${token}`, token };
 }
 
-/** Returns the script that writes a probe, and replies with its token. The fork of redlock chooses its database in a script. @internal */
+/**
+ * Returns the script that writes a probe, and replies with its token. With a `database`, the script selects it first, as those
+ * of `@sesamecare-oss/redlock` do.
+ *
+ * @internal
+ */
 export function probeScript(database: number | undefined): string {
     return `${selection(database)}redis.call("SET", KEYS[1], ARGV[1], "PX", ${PROBE_TTL}) return ARGV[1]`;
 }
@@ -108,7 +113,7 @@ export function isServerError(error: unknown): boolean {
  */
 export async function askForDatabase(client: RedisClient & UntypedFields): Promise<number | undefined> {
     const kind = kindOf(client);
-    // A lazy client has selected nothing, and must not be connected.
+    // With `lazyConnect`, an ioredis client that is still waiting has selected nothing, and a command would make it connect.
     if (kind !== "node-redis" && (kind !== "ioredis" || client.status === "wait")) {
         return undefined;
     }

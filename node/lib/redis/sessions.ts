@@ -1,4 +1,4 @@
-/** Watches a Redis client for a `SELECT` whose database no setting shows. */
+/** Counts the commands by which a Redis client switches to another database without its settings showing it. */
 
 import { kindOf, type RedisClient, type UntypedFields } from "./clients.js";
 
@@ -41,14 +41,17 @@ function observeSelect(session: Session): void {
     session.selections += 1;
 }
 
-/** The methods through which each kind of client sends commands. node-redis 3 records each `SELECT`, and a cluster has none. */
+/**
+ * The methods through which each kind of client sends commands. Two kinds need no watching: node-redis 3 records each `SELECT`
+ * itself, and a cluster has no `SELECT`.
+ */
 const OBSERVERS: Record<string, Record<string, Observer>> = {
     ioredis: { sendCommand: observeIoredis },
     "node-redis": {
         sendCommand: countSelects,
         _executeMulti: observeBatch,
         _executePipeline: observeBatch,
-        // Version 4 sends these past `sendCommand`.
+        // In node-redis 4, these methods bypass `sendCommand`.
         multiExecutor: observeBatch,
         select: observeSelect,
         SELECT: observeSelect,
@@ -56,8 +59,8 @@ const OBSERVERS: Record<string, Record<string, Observer>> = {
 };
 
 /**
- * Returns the session of a Redis client, and wraps the client's methods to count its `SELECT` commands. A client with a method of
- * the program's own is not wrapped.
+ * Returns the session of a Redis client, and wraps the client's methods to count its `SELECT` commands. If the program has
+ * overridden one of those methods, none is wrapped.
  *
  * @internal
  */
@@ -80,7 +83,10 @@ export function sessionOf(redis: RedisClient & UntypedFields): Session {
     return session;
 }
 
-/** Whether a client has a method from its class. An object from `Object.create(client)` has it from that client. */
+/**
+ * Whether a method comes straight from the client's class. That is false for an override on the client, and for an object from
+ * `Object.create(client)`, which inherits from another client.
+ */
 function isMethodOfClass(client: UntypedFields, name: string): boolean {
     const prototype = Object.getPrototypeOf(client) ?? {};
     // node-redis gives each client the field `select` as an alias.

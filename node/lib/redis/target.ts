@@ -34,7 +34,8 @@ function toUrl(
             .join(","),
         tls_check_hostname: acceptsAnyName && "false",
     };
-    // The libraries accept a server without a password: ioredis warns, and RESP3 logs in as the default user.
+    // ioredis and node-redis accept a server that needs no password although they have one: ioredis warns, and RESP3 logs in as
+    // the default user. `_optional_password` makes fencelock do the same.
     const hasPassword = Boolean(settings.password || settings.credentials || sentinelLogin?.password);
     const query = Object.entries(parameters)
         .filter(([, value]) => value)
@@ -85,7 +86,10 @@ function joinPem(value: unknown, name: string): string | undefined {
     return parts.map(asText).join("\n") || undefined;
 }
 
-/** Whether the client's `checkServerIdentity` accepts a certificate without looking at it, which is how Node skips the name. */
+/**
+ * Whether the client's `checkServerIdentity` accepts a certificate without reading it. Such a function is the usual way to turn
+ * off the check of the host name in Node.
+ */
 function skipsNameCheck(
     { checkServerIdentity: check, servername }: Record<string, unknown>,
     host = "localhost",

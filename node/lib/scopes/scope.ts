@@ -87,7 +87,7 @@ export function runBodyWithAll<T>(set: LeaseSet, body: () => T | PromiseLike<T>)
 async function runInScope<T>(scope: Scope, held: Lease | LeaseSet, body: Body<T>): Promise<T> {
     let outcome: T;
     try {
-        // The loop may have been blocked since the grant. The body must not begin without the lock.
+        // The event loop may have been blocked since the grant, and the body must not begin without the lock.
         held.check();
         outcome = await scope.run(body, scope.lease as Lease);
         const check = refuseUnfinishedWork(outcome, held.name);

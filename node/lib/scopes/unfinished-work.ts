@@ -1,4 +1,7 @@
-/** Refuses the functions and results of a `using` or a job whose work would run after the release. */
+/**
+ * Refuses a function of a `using` or a job whose work would run after the lock's release: a generator, or one that returns a
+ * generator, an unfinished stream or an array of pending promises.
+ */
 
 import type { Duplex } from "node:stream";
 import { InvalidArgumentError } from "../base/error.js";
@@ -47,7 +50,10 @@ export function refuseUnfinishedWork(result: unknown, lock: string): Promise<voi
     return Array.isArray(result) && result.some(isPromise) ? refusePending(result.filter(isPromise), lock) : undefined;
 }
 
-/** Whether a value is a stream of Node that has yet to produce data. A socket or an HTTP message only receives another's data. */
+/**
+ * Whether a value is a stream of Node that has yet to produce data. A socket or an HTTP message doesn't count, as its data is
+ * produced by the peer.
+ */
 function isProducing(value: unknown): boolean {
     const stream = value as (Duplex & { _readableState?: { ended: boolean } }) | null | undefined;
     // Only the private state shows that a stream has buffered all of its data.
@@ -60,18 +66,21 @@ function isProducing(value: unknown): boolean {
     );
 }
 
-/** Whether a value is the destination of a running `pipe`, which returns it. A pipe listens for `unpipe` there until it ends. */
+/**
+ * Whether a value is the destination of a running `pipe`, as in `return source.pipe(destination)`. Until it ends, a pipe
+ * listens for `unpipe` on its destination.
+ */
 function isPipedInto(value: unknown): boolean {
     const isWritable = typeof value === "object" && value !== null && "writableFinished" in value;
     return isWritable && (value as Duplex).listenerCount?.("unpipe") > 0;
 }
 
 /**
- * Whether a `Response` has an unread stream of the program as its body. Each body looks like a stream, but the runtime makes byte
- * streams for a text, a blob and the result of `fetch`.
+ * Whether the body of a `Response` is an unread stream that the program has made. Every body is a `ReadableStream`, but those
+ * that the runtime makes for a text, a blob or the result of `fetch` are byte streams.
  */
 function hasStreamedBody(response: Response): boolean {
-    // In Bun and Deno, a text's body is no byte stream, so nothing sets it apart.
+    // In Bun and Deno, even a text's body is no byte stream. The program's streams can't be recognized there, so all pass.
     const isMade = response.url === "" && !response.bodyUsed && isByteStream(new Response("text").body);
     return isMade && !response.body?.locked && !isByteStream(response.body);
 }

@@ -1,8 +1,8 @@
-/** The errors that the host makes itself, because the module has trapped. */
+/** The errors that JavaScript creates itself when the WebAssembly module has trapped, and so can't report any. */
 
 import type { Failure } from "../native.js";
 
-/** The numbers of some kinds of errors. */
+/** The module's numbers for the kinds of errors, as in `Failure.number`. */
 export const NOT_HELD = 3;
 export const LOST = 4;
 export const INTERNAL = 12;

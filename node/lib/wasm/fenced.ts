@@ -24,7 +24,10 @@ export function fencedCall(
     return buildCall("fenced_call", name, fence, mark, commands);
 }
 
-/** Builds the call for a set. `locks` has the joined results of `fenced_locks`. */
+/**
+ * Builds the fenced script's call for a set of leases. `locks` is the text from the module's export `fenced_locks` for each of
+ * the set's clients, concatenated.
+ */
 export function fencedSetCall(
     locks: string,
     mark: Word | undefined | null,

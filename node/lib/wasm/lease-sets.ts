@@ -1,4 +1,7 @@
-/** A set of leases on the WebAssembly module, which has one set for each client. This file joins their results. */
+/**
+ * A set of leases on the WebAssembly module. A set in the module covers only one client, so a set across clients has several,
+ * whose results this file merges.
+ */
 
 import type { Failure } from "../native.js";
 import { type Exports, Kind } from "./exports.js";
@@ -34,7 +37,7 @@ function failureOfAll(each: readonly (Failure | null)[]): Failure | null {
 }
 
 export class LeaseSet {
-    /** Whether the next loss is to be delivered. */
+    /** Whether JavaScript waits to be told of the set's next loss. */
     isWatched = false;
     /** The leases of each client. The client with the first loss is moved to the front, so that the set reports its error. */
     #clients: LeasesOfClient[] = [];
@@ -43,7 +46,7 @@ export class LeaseSet {
     /**
      * @param number The set's number in the port.
      * @param leases The numbers of its leases in the port.
-     * @param bySession Their numbers in the modules.
+     * @param bySession The same leases for each client, by their numbers in that client's module.
      */
     constructor(
         readonly number: number,

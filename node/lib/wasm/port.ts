@@ -69,7 +69,7 @@ interface LeaseEntry {
     /** Set on the first lease of an acquire across clients: that acquire. */
     group?: Resumable;
     isWatched: boolean;
-    /** Whether the lease was garbage-collected, so that only its watch needs this record. */
+    /** Whether the `Lease` object was garbage-collected. This record then stays only to report the loss to the lease's signal. */
     isForgotten?: boolean;
 }
 

@@ -11,8 +11,8 @@ use super::{
 };
 use crate::duration::format_latency;
 
-/// How many new clients try the lock. If each reaches one of two servers at random, all of them reach
-/// the holder's in one of 65,536 runs.
+/// How many new clients try the held lock. If the address leads to one of two servers at random,
+/// the probe misses the second server in only one of 65,536 runs.
 const RIVALS: usize = 16;
 
 /// Creates another client for the same URL.

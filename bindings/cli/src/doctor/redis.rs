@@ -12,7 +12,8 @@ use crate::duration::format_setting;
 pub(super) const SUBSCRIBE: &str = "let this user subscribe to channels that begin with fl:c: (ACL \
     SETUSER … &fl:c:*), and connect without a proxy";
 
-/// The recovery pause that the URL chooses.
+/// The recovery pause that the URL chooses: the time after a restart or a fail-over in which no
+/// lock is granted, so that holders can restore their leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pause {
     Default,

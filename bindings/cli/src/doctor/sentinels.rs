@@ -9,7 +9,8 @@ use crate::Server;
 /// is `Unsupported` if they disagree, or if one is not trusted.
 const COMPARE: &str = "_compare_sentinels";
 
-/// Whether Sentinels have named the server of this report.
+/// Whether the client has found the server through Sentinels. Only then does the server's report
+/// have a Sentinel's settings.
 pub(super) fn are_used(info: &Info<'_>) -> bool {
     info.get("down-after-milliseconds").is_some()
 }

@@ -159,7 +159,7 @@ impl Surveyor {
         if !self.client.server().starts_with("redis") {
             return Some(false);
         }
-        // Locks need no INFO, and some hosted servers lack it.
+        // Some hosted servers lack INFO. Locks work without it, so a failure only means "unknown".
         let reports = self.client.server_info().ok()?;
         let mut verdict = Some(false);
         for (_, info) in &reports {

@@ -414,7 +414,7 @@ impl Run {
         if let Some(foreground) = foreground {
             foreground.restore();
         }
-        // After a failure, the next run of this period has to repeat the job.
+        // Mark the job as done only after a success, so that the next run repeats a failed one.
         if self.once_every.or(self.every).is_some()
             && outcome.code() == 0
             && !outcome.was_terminated
