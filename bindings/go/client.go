@@ -55,7 +55,7 @@ func Connect(ctx context.Context, url string, options ...ClientOption) (*Client,
 			option.set(&clientOptions)
 		}
 	}
-	// The C library takes no negative time, and zero would turn the pause off.
+	// Refuse a negative pause here. The C library takes no negative time, and zero in its place would turn the pause off.
 	if pause := clientOptions.RecoveryPause; pause != nil && *pause < 0 {
 		return nil, invalidArgument("RecoveryPause is negative; give your longest TTL, or 0 for no pause")
 	}

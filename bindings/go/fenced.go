@@ -15,7 +15,8 @@ import (
 // in its slot. [Fenced.WithMark] works for other data. A Fenced is safe for concurrent use.
 type Fenced struct {
 	fencer engine.Fencer
-	// owner keeps the fencer's handle and its leases alive. It is nil after FencedWithFence.
+	// owner is the Lease or the set of leases that the fencer belongs to, and keeps it from being garbage-collected. It
+	// is nil after FencedWithFence.
 	owner any
 	// name is the lock's name; for a set, that of the first lock.
 	name string
@@ -122,7 +123,8 @@ func (f *Fenced) CheckReply(reply []any) ([]any, error) {
 		return reply[1:], nil
 	}
 	failure := ""
-	// If the script has refused a set, the text after the status is the key of the lost lock.
+	// A negative status is the number of the command that failed, and its reply is the error. If the script has refused
+	// to run for several leases, the text after the status is the key of the lost lock.
 	if at := max(1, -status); at < int64(len(reply)) {
 		failure = fmt.Sprintf("%s", reply[at])
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
-// holding is what a lease and a set of leases share: checks, contexts and the release. It is a field of its owner, so a
-// pointer to it keeps the owner from being garbage-collected.
+// holding is what a [Lease] and a set of leases ([Leases]) have in common: checks, contexts and the release. It is
+// embedded in its owner, the Lease or leaseSet, so a pointer to it keeps that owner from being garbage-collected.
 type holding struct {
 	*holdingState
 	// name is the lock's name; in a set, that of the first lock.
@@ -35,7 +35,8 @@ type holdingState struct {
 	members []*holdingState
 	// mutex guards the fields below.
 	mutex sync.Mutex
-	// ctx backs [Lease.Context], but has no reference to the owner. It is nil until the first call.
+	// ctx backs [Lease.Context], and is nil until that is first called. It must not refer to the Lease or set, which
+	// could then never be garbage-collected.
 	ctx context.Context
 	// contexts is set when the first context is derived, and never changes afterwards.
 	contexts *leaseContexts
@@ -63,7 +64,8 @@ func (h *holding) forgetWhenCollected() {
 func (c *Client) keepIfHeld(lease engine.Holding) {
 	if lease.IsHeld() {
 		clientsOfForgottenLeases.Store(c, nil)
-		// Close removes the entry. If it ran between IsHeld and Store, the entry would stay for ever.
+		// Close removes the entry, but may have run between IsHeld and Store. Remove it here then, or it would stay for
+		// ever.
 		if c.isClosed.Load() {
 			clientsOfForgottenLeases.Delete(c)
 		}
@@ -108,7 +110,8 @@ func (h *holding) leaveScope(ctx context.Context) error {
 	return err
 }
 
-// leaveScopeAfter releases after work that returned err. It returns err, joined with ErrLost after a loss.
+// leaveScopeAfter releases the locks after work that has returned err. It returns err, joined with ErrLost after a
+// loss.
 func (h *holding) leaveScopeAfter(ctx context.Context, err error) error {
 	// Other errors of the release are dropped, as they would make the caller repeat work that has succeeded.
 	if released := h.leaveScope(ctx); errors.Is(released, ErrLost) {
@@ -144,7 +147,8 @@ func (s *holdingState) cancelContexts() {
 	}
 }
 
-// notifySets cancels the contexts of each set that has ended with this lease, except those of releasedSet.
+// notifySets cancels the contexts of each set that contains this lease and is no longer held. It skips releasedSet, the
+// set whose own release has ended the lease, as the caller has cancelled its contexts.
 func (s *holdingState) notifySets(releasedSet *holdingState) {
 	s.mutex.Lock()
 	sets := s.watchingSets

@@ -22,9 +22,10 @@ type Lease struct {
 	_ noCopy
 	holding
 	engine engine.Lease
-	// acquiredSet is the set of an acquire of several locks, if this is its first lease.
+	// acquiredSet is the state of the [Leases] that LockAll or a related call has returned. Only the first lease of that
+	// slice has it.
 	acquiredSet *leaseSet
-	// lastSet caches the latest set that the program has put together itself, with this lease as its first.
+	// lastSet caches the state of the latest [Leases] that the program has built itself, with this lease as its first.
 	lastSet atomic.Pointer[leaseSet]
 }
 

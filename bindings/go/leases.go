@@ -65,12 +65,12 @@ func (c *Client) acquireAll(ctx context.Context, limit time.Duration, options []
 	return leases, nil
 }
 
-// Leases is several leases as one, with the calls of a [Lease]. [Client.LockAll] returns it, and any other slice of leases
-// converts to it, also one of several clients. Each lease keeps its own fencing token and context, and can be unlocked or
-// lost alone.
+// Leases treats several leases as one set, with the methods of a [Lease]. [Client.LockAll] returns it, and any other
+// slice of leases converts to it, even with leases of several clients. Each lease keeps its own fencing token and
+// context, and can be unlocked or lost alone.
 //
-// The set is held while no lease was lost, and at least one is not unlocked. So an empty set is not held. Its methods are
-// safe for concurrent use while the slice is not changed.
+// The set is held as long as no lease was lost and at least one is still locked. So an empty set is not held. Its
+// methods are safe for concurrent use while the slice is not changed.
 type Leases []*Lease
 
 // Held reports whether the set is held at this moment. It sends no request to the server.
@@ -86,7 +86,7 @@ func (ls Leases) Err() error {
 	return ls.set().check()
 }
 
-// Remaining returns the time until the first lease would end without another renewal; 0 if the set is not held.
+// Remaining returns how long all leases would last without another renewal; 0 if the set is not held.
 func (ls Leases) Remaining() time.Duration {
 	defer runtime.KeepAlive(ls)
 	return ls.set().remaining()
@@ -115,9 +115,9 @@ func (ls Leases) Close() error {
 // leaseSet is the state of a [Leases], which a slice can't carry itself. The slice's first lease keeps it.
 type leaseSet struct {
 	holding
-	// watched keeps the leases alive for the set's contexts and fenced writes. It is nil until the program asks for
-	// either. Otherwise the first lease would keep a forgotten lease from being collected. The holding's mutex guards
-	// it.
+	// watched keeps the leases alive for the set's contexts and fenced writes. It stays nil until the program asks for
+	// either: the first lease refers to this set, and would otherwise keep the other leases from being collected when the
+	// program forgets them. The holding's mutex guards it.
 	watched Leases
 }
 
@@ -169,7 +169,8 @@ func (ls Leases) set() *leaseSet {
 	return set
 }
 
-// watchedSet returns the set of these leases, ready to make contexts.
+// watchedSet returns the set of these leases for a context or a fenced write. From then on, the set keeps its leases
+// alive, and the unlock of the last one cancels the set's contexts.
 func (ls Leases) watchedSet() *leaseSet {
 	set := ls.set()
 	set.mutex.Lock()

@@ -22,7 +22,8 @@ func withoutPassword(text string) string {
 	return text
 }
 
-// hidePasswords replaces each text with a password that a message quotes, and any other password in it.
+// hidePasswords returns the message without passwords. A quoted text that has one becomes "<URL>", and any other
+// password becomes ***.
 func hidePasswords(message string) string {
 	message = quotedText.ReplaceAllStringFunc(message, func(quoted string) string {
 		return `"` + withoutPassword(quoted[1:len(quoted)-1]) + `"`

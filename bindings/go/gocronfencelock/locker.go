@@ -50,8 +50,8 @@ func NewLocker(client *fencelock.Client, options ...Option) *Locker {
 // NewRedisLocker is [NewLocker] on the server of a go-redis client. It connects at the first job. Errors are those of
 // [goredisfencelock.Shared].
 //
-// Before the first job, a short-lived key shows whether the client writes where its options say. If not, each run fails
-// with ErrInvalidArgument.
+// Before the first job, the locker writes a short-lived key through the go-redis client, to check that it uses the
+// server and database that its options name. If not, each run fails with ErrInvalidArgument.
 func NewRedisLocker(from redis.UniversalClient, options ...Option) (*Locker, error) {
 	client, err := goredisfencelock.Shared(from)
 	if err != nil {

@@ -32,7 +32,7 @@ func Connect(ctx context.Context, from any, options ...fencelock.ClientOption) (
 	if err != nil {
 		return nil, err
 	}
-	// A client without an idle connection would open a new one, which has selected nothing.
+	// Only an idle connection is worth asking for its database. A new one would not have run the program's SELECT.
 	if rdb, isClient := from.(*redis.Client); isClient && rdb.PoolStats().IdleConns > 0 {
 		if err := refuseSelectedDatabase(ctx, rdb, rdb.Options().DB); err != nil {
 			return nil, err

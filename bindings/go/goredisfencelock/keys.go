@@ -34,8 +34,9 @@ func init() {
 	}
 }
 
-// keyCheck proves that fencelock sees the keys of a go-redis client. A hook, a wrapper or a SELECT can lead that client
-// elsewhere than its options say, and old and migrated processes would then hold a lock together.
+// keyCheck checks that fencelock sees the keys of a go-redis client. A hook, a wrapper or a SELECT can lead that client
+// elsewhere than its options say. A process with the old lock library and one with fencelock's drop-in for it could
+// then hold the same lock.
 type keyCheck struct {
 	rdb    redis.UniversalClient
 	client *fencelock.Client
@@ -73,7 +74,7 @@ func (k *keyCheck) Verify(ctx context.Context, name string) error {
 			return unansweredError(name, ctx.Err())
 		}
 	}
-	// After a change of the options, each new connection of the pool may lead elsewhere.
+	// Refuse options that have changed: go-redis's new connections would follow them, but fencelock's would not.
 	if placeOf(k.rdb) != k.named {
 		return dropin.Invalid(fmt.Sprintf("lock %q: the Addr or DB of the go-redis client has changed since its first "+
 			"lock; make a new client instead", name))
@@ -112,12 +113,13 @@ func (k *keyCheck) compareKeys(ctx context.Context, name string) error {
 		if found.WasHeld {
 			return nil
 		}
-		// An ACL may allow the probe's key, but not the keys of its queue.
+		// ErrDenied only means that the probe can't be checked: an ACL may allow its key, but not the keys of its queue.
 		if err != nil && !errors.Is(err, fencelock.ErrDenied) {
 			return unansweredError(name, err)
 		}
 		if err == nil {
-			// A mock has written nothing, so only a mock succeeds in writing the key again.
+			// fencelock has not found the probe. Write it again: a real server refuses, as the key exists, but a mock has
+			// stored nothing and succeeds.
 			if isMock, err := k.write(ctx, key, token); err != nil {
 				return unansweredError(name, err)
 			} else if !isMock {

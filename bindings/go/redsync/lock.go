@@ -18,7 +18,7 @@ const (
 	maxWait = 365 * 24 * time.Hour
 	// minTimeout is the least time that the server gets to respond to a try, however short the expiry is.
 	minTimeout = 50 * time.Millisecond
-	// minCheckTimeout is the least time for the check of a client's keys, which may have to open two connections.
+	// minCheckTimeout is the shortest timeout of [Mutex.checkKeys], which may have to open two connections.
 	minCheckTimeout = 2 * time.Second
 )
 
@@ -76,8 +76,8 @@ func (m *Mutex) acquire(ctx context.Context, value *string, tries int, wait time
 	timeouts := float64(max(m.expiryFraction(m.timeoutFactor), minTimeout)) * float64(tries)
 	limit := wait + cappedDuration(timeouts)
 	unchecked := m.checkKeys(ctx, limit)
-	// A refused client or a timeout ends the call. Any other failure of the check is an outage, which the engine waits
-	// out or reports. The check is then repeated after the grant.
+	// If the check of the keys has refused the go-redis client or timed out, the call fails. Any other failure is an
+	// outage, which the acquire below waits out or reports. The check is then repeated after the grant.
 	if errors.Is(unchecked, fencelock.ErrInvalidArgument) || errors.Is(unchecked, context.DeadlineExceeded) {
 		return toRedsyncError(unchecked)
 	}
@@ -119,8 +119,8 @@ func (m *Mutex) acquire(ctx context.Context, value *string, tries int, wait time
 	return nil
 }
 
-// checkKeys makes sure that the program's Redis client has the keys of the pool's client. If it gets no answer within
-// limit, the error also matches context.DeadlineExceeded.
+// checkKeys makes sure that the program's go-redis client and the pool's fencelock client see the same keys. If it gets
+// no answer within limit, or minCheckTimeout if that is longer, the error also matches context.DeadlineExceeded.
 func (m *Mutex) checkKeys(ctx context.Context, limit time.Duration) error {
 	if m.pool.CheckKeys == nil {
 		return nil

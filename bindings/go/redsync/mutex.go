@@ -26,7 +26,8 @@ type Mutex struct {
 	tries         int
 	delayFunc     DelayFunc
 	genValue      func() (string, error)
-	// extraDrift is the part of WithDriftFactor above defaultDrift, which the engine already subtracts.
+	// extraDrift is the part of WithDriftFactor above defaultDrift. The mutex subtracts only this part from an expiry, as
+	// the engine has already subtracted defaultDrift.
 	extraDrift    float64
 	timeoutFactor float64
 	locksOnExtend bool
@@ -105,8 +106,8 @@ func (m *Mutex) ExtendContext(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// limitUntil lowers Until to limit, and returns the latest grant. The server may apply a shorter expiry although its
-// response is lost.
+// limitUntil lowers Until to limit, and returns the latest grant. Extend calls it before its request, as the server may
+// apply a shorter expiry even if its response is lost.
 func (m *Mutex) limitUntil(limit time.Time) *grant {
 	for {
 		held := m.latestGrant()

@@ -31,7 +31,8 @@ var (
 	// PollInterval returns the fencelock.LockOption for the least time between a waiter's polls. A waiter polls because
 	// another library's release notifies nobody.
 	PollInterval func(interval time.Duration) any
-	// OfDropIn returns the fencelock.LockOption for a drop-in's lock, which accepts an unsafe server.
+	// OfDropIn returns the fencelock.LockOption for a drop-in's lock. As in the replaced library, such a lock is granted
+	// even on a Redis that may evict it.
 	OfDropIn func() any
 	// Invalid makes a *fencelock.Error of the kind ErrInvalidArgument.
 	Invalid func(message string) error

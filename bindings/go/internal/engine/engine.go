@@ -117,7 +117,8 @@ type Holding interface {
 	Watch(onLoss func(error))
 	// Unwatch removes the function that Watch registered.
 	Unwatch()
-	// Forget frees a lease that is no longer referenced. A renewed one stays held until its client closes.
+	// Forget frees the handle of a lease or set that the program no longer references. It releases nothing: a renewed
+	// lease stays held until its client closes.
 	Forget()
 }
 

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Combine returns one Holding for the sets of several clients, which may run on different engines. Without any set, the
-// result is not held.
+// Combine returns one Holding for sets of leases that belong to different clients, which may run on different engines.
+// If sets is empty, the result is never held.
 func Combine(sets []Holding) Holding {
 	if len(sets) == 1 {
 		return sets[0]
@@ -17,8 +17,8 @@ func Combine(sets []Holding) Holding {
 
 type combined []Holding
 
-// outcome merges the results of all clients. A loss takes precedence, and then any other error. NotHeld counts only if no
-// client has a lease left.
+// outcome calls result for each client's part of a set, and merges the errors. A loss takes precedence, and then any
+// other error. NotHeld is returned only if no client has a lease left.
 func outcome[T any](each []T, result func(T) error) error {
 	var worst error
 	hasLeases := false

@@ -161,7 +161,7 @@ type lease struct {
 
 // validity caches the module's expiry of a lease. It applies until the next call that may change the module's state.
 type validity struct {
-	// callCount is the session's count of such calls when expiry was read.
+	// callCount is the value of session.moduleCalls when expiry was read. The cache is stale once they differ.
 	callCount uint64
 	expiry    time.Time
 }

@@ -11,23 +11,24 @@ import (
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
 )
 
-// How the module's release_set ends a set.
+// The values for the module's release_set, which say whether Unlock or the end of a scope releases the set. At the end
+// of a scope, it does not wait for the locks that have ConfirmRelease off.
 const (
 	endByRelease = 0
 	endOfScope   = 1
 )
 
-// leaseSet is the module's set of leases of one session.
+// leaseSet is a set of leases inside the WebAssembly module, which knows it by number. All belong to one session.
 type leaseSet struct {
 	session *session
 	number  int32
 	leases  []*lease
-	// cachedValidity spares [leaseSet.IsHeld] the session's mutex, as for a lease.
+	// cachedValidity lets [leaseSet.IsHeld] answer without locking the session's mutex.
 	cachedValidity atomic.Pointer[validity]
 }
 
 func (c *client) Join(leases []engine.Lease) engine.Holding {
-	// After a bug has ended a session, a client has leases of the old session and of the new one.
+	// Form one set for each session. After a bug has ended a session, a client has leases of the old and the new one.
 	bySession := map[*session][]*lease{}
 	for _, each := range leases {
 		own := each.(*lease)
@@ -95,7 +96,8 @@ func (l *leaseSet) release(ctx context.Context, end int32) func() error {
 		connections = slices.Collect(maps.Values(s.connections))
 	})
 	if len(call.done) > 0 {
-		// Releases that nobody waits for must be written before the scope ends, as the process may be killed next.
+		// The call is already complete, so nobody waits for the server. Wait until the releases are written to the sockets,
+		// as the process may be killed right after the scope.
 		for _, connection := range connections {
 			connection.awaitWriter()
 		}

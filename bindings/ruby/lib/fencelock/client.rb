@@ -99,7 +99,8 @@ module Fencelock
   #   end
   #   client.close
   class Client
-    # The clients that renew a garbage-collected lease. Collecting such a client would end the renewal.
+    # The clients that still renew a lease whose {Lease} object was garbage-collected without a release. This hash keeps
+    # them alive until they close, as collecting such a client would end the renewal.
     WITH_FORGOTTEN_LEASES = {}.compare_by_identity
     private_constant :WITH_FORGOTTEN_LEASES
 

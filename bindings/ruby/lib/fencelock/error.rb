@@ -142,7 +142,7 @@ module Fencelock
   rescue NotHeldError
     # The scope's block has released the lease itself.
   rescue Error => e
-    # The engine warns of this, and combines the warnings of an outage.
+    # Debug level is enough: the engine already warns of a failed release, and combines an outage's warnings.
     text = "a scope's release failed: #{e.message}"
     logger.add(Logger::DEBUG, LogMessage.new(text, text, {lock: e.lock}.compact))
   end
@@ -208,7 +208,7 @@ module Fencelock
     raise invalid("the fence is #{number}; pass the fencing token of a lease")
   end
 
-  # Refuses a block that a call would skip in silence.
+  # Raises for a block that was given to a method that takes none. Ruby would ignore that block in silence.
   # @api private
   def self.refuse_block(call, advice) = raise(ArgumentError, "#{call} takes no block; #{advice}")
 

@@ -83,7 +83,8 @@ module Fencelock
       @mutex.synchronize { @losses[number] = lease }
     end
 
-    # Registers a callable, which gets the reason and the lock of each loss event with this number, until {#forget}.
+    # Registers the loss callback of a set of leases under this call number. Until {#forget}, it is called with the
+    # reason and the lock's name for each lease that is lost.
     def on_each_lost(number, watch)
       @mutex.synchronize { @set_watches[number] = watch }
     end
@@ -109,7 +110,7 @@ module Fencelock
     # Dispatches the events that have arrived, or waits until another thread has. Returns false if the client was closed
     # and has no more events.
     def dispatch_events
-      # An event that was read must be dispatched, as another caller may wait for it.
+      # Defer interrupts: an event that was read must also be dispatched, as another caller may be waiting for it.
       Thread.handle_interrupt(UNINTERRUPTED) { @reading.synchronize { read_events } }
     end
 

@@ -98,7 +98,8 @@ module Fencelock
     end
 
     def check(status, replies)
-      # After a refusal, the first reply tells which lock of a set is lost.
+      # A negative status is the number of the command that failed. Otherwise the script has refused to run, and for
+      # several leases, the first reply tells which lock is lost.
       failure = replies[[-status - 1, 0].max].to_s
       # Another thread may have released the lease meanwhile.
       Native.checked(:fencelock_fenced_check, *holder(@lease&.handle&.nonzero?), status, failure, failure.bytesize)

@@ -23,7 +23,8 @@ module Fencelock
   # @api private
   class JobLock
     STRATEGIES = %i[until_executed until_executing until_and_while_executing until_expired while_executing].freeze
-    # The states in the label of a job that waits in its queue. A worker can fetch a job before {#commit} is called.
+    # The states that a lock's label can show while its job waits in the queue. "uncommitted" is among them, as a worker
+    # can fetch a job before {#commit} has changed the label.
     WAITING = %w[queued uncommitted].freeze
     # The default of `lock_ttl` in seconds.
     DEFAULT_TTL = JobReservation::MAX_TTL
@@ -39,8 +40,8 @@ module Fencelock
     TERMS = "fencelock_terms"
 
     class << self
-      # Returns the lock that a payload names. A payload that is stored in a queue may lack the terms. Its strategy is
-      # then nil, and its lock can only be freed or left as it is.
+      # Returns the lock that a job's payload names. A payload that is stored in a queue may lack the field {TERMS}. The
+      # lock's strategy is then nil, and the lock can only be freed or left as it is.
       def read(client, payload, id)
         strategy, ttl = payload[TERMS]
         JobFetch.current&.find(client, payload[NAME], id) ||
@@ -131,9 +132,9 @@ module Fencelock
       end
     end
 
-    # Calls {#enqueue} again for a job that was refused, unless the holder's job is really in its queue. If the holder's
-    # transaction stays open, this job takes the lock from it: the holder may be rolled back, and a second job is better
-    # than none.
+    # Calls {#enqueue} again for a job that was refused, unless the job that holds the lock is committed to its queue.
+    # It waits up to {COMMIT_WAIT} seconds for the holder's transaction. If that stays open, this job takes the lock
+    # over: the holder may be rolled back, and a second job is better than none.
     def enqueue_after_commit_of_holder(delay)
       deadline = Process.clock_gettime(Process::CLOCK_MONOTONIC) + COMMIT_WAIT
       while (holder = holders.first)
@@ -304,7 +305,7 @@ module Fencelock
       replace_by_queued(holder, 0)
     end
 
-    # Replaces this job's holder by a queued job's lease, if it still has the lock.
+    # Replaces `holder`, this job's present lease, by a lease in the queued state, if `holder` still has the lock.
     def replace_by_queued(holder, delay)
       lease = nil
       reserve(delay) do |seconds|
@@ -352,7 +353,8 @@ module Fencelock
       job_lock(name, ttl: RUNNING_TTL, max_hold:, label: label("running"), **options)
     end
 
-    # Like the replaced gems, a job accepts a server that may evict its lock.
+    # Returns a lock for a job. Like the locks of the gems for unique jobs that fencelock replaces, it is granted even
+    # on a Redis that may evict it.
     def job_lock(name, **options) = @client.lock(name, group: "jobs", **options).for_drop_in
 
     def acquire_within(lock, timeout)

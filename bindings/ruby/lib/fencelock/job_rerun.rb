@@ -9,12 +9,13 @@ module Fencelock
   # taken by a run that will never finish, and a skip would drop the work. The holder's label tells which job it is.
   # @api private
   module JobRerun
-    # The bytes of a label that are left for the host or the program's own text. A label has at most 128.
+    # How many bytes of a holder's label may be the host's name or the program's own label. The process id and the job's
+    # id follow, and a label has at most 128 bytes.
     TEXT_BYTES = 48
 
     class << self
-      # Yields the lock options for an attempt, which returns whether the job ran. Yields again if the lock may have
-      # been taken by another run of the current Sidekiq job, once that run has ended.
+      # Yields the lock's options to a block that tries to run the job, and returns whether it ran. If it did not, and
+      # another run of the current Sidekiq job may have had the lock, it yields again once that run has ended.
       def run(client, name, options)
         jid = ::Sidekiq::Context.current[:jid] if defined?(::Sidekiq::Context)
         return yield options unless jid
@@ -29,7 +30,8 @@ module Fencelock
 
       def text(given) = (given || Socket.gethostname).to_s.byteslice(0, TEXT_BYTES).scrub("")
 
-      # Waits while another process holds the lock for the job with this mark. Returns whether the lock is free.
+      # Waits while another process holds the lock for the same Sidekiq job, so that its label ends with `mark`. Returns
+      # whether the lock is free.
       def await_free(client, name, mark, own_label)
         holder = client.inspect_lock(name).holders.first
         while holder&.label&.end_with?(mark) && holder.label != own_label

@@ -19,8 +19,9 @@ module Fencelock
   #     lease.release
   #   end
   class Lease
-    # Whether a transaction has taken the lease over at its last release, and how often it has lent the lease again.
-    # It is an object of its own, as a program may freeze the lease.
+    # A lease that is released inside a database transaction is *kept*: it stays held until the transaction ends. A
+    # later acquire in that transaction gets the same lease again, which is a *loan*. `is_kept` tells whether the lease
+    # is kept now, and `loans` counts the loans. They are in an object of their own, as a program may freeze the lease.
     Custody = Struct.new(:is_kept, :loans)
     private_constant :Custody
 
@@ -219,7 +220,8 @@ module Fencelock
       self
     end
 
-    # How often a transaction has lent the lease. A scope compares it to tell its own use from a later one.
+    # How often a transaction has lent the lease to a later acquire. A block such as that of {Lock#synchronize} notes
+    # the count at its start. If the count has changed at its end, the lease belongs to a later acquire.
     # @api private
     def loans = @custody.loans
 
@@ -227,8 +229,8 @@ module Fencelock
     # @api private
     def kept_since?(earlier_loans) = kept? || loans != earlier_loans
 
-    # Frees the handle, which releases the lock even inside a transaction. It does nothing if the handle was freed.
-    # `found_loss` is the reason of a loss that the release of its set has found.
+    # Frees the handle, which releases the lock even inside a transaction. It does nothing if the handle was freed. For
+    # a member of a LeaseSet, `found_loss` is the reason if the set's release has found this lease lost.
     # @api private
     def free(found_loss = nil)
       return unless @handle_box.first

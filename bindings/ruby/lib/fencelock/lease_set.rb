@@ -1,7 +1,8 @@
 # frozen_string_literal: true
 
 module Fencelock
-  # The C library's handle for several leases. It is apart from {Leases}, as a program may copy or freeze that array.
+  # Wraps the C library's handle for several leases, the *members*, which are checked and released as one. It is
+  # separate from {Leases}, as a program may copy or freeze that array.
   #
   # The handle outlives the release, so that it still knows the first loss. Freeing it releases nothing.
   # @api private
@@ -12,7 +13,7 @@ module Fencelock
 
     def initialize(members)
       @members = members.dup.freeze
-      # The set's events come from the client of its first lease.
+      # The first lease's client reports the release and the losses of all members.
       @events = members.first.events
       @loans = members.map(&:loans)
       @watches = []
@@ -109,8 +110,8 @@ module Fencelock
       nil
     end
 
-    # Offers the members to the caller's transactions. Returns the set that is left to release: this one if no
-    # transaction keeps a member, and nil if no other member is left.
+    # Asks the caller's database transactions to keep the members until they end. Returns the set that is left to
+    # release now: this one if no member is kept, a new one with the other members, or nil if there are none.
     def unkept
       transactions = Transactions.current
       rest = @members.reject.with_index { |member, index| kept?(index) || member.keep(transactions) }
@@ -123,10 +124,11 @@ module Fencelock
 
     def kept?(index) = @members[index].kept_since?(@loans[index])
 
-    # Returns the call to wait for, or nil if the release is already complete.
+    # Starts the release of all members. Returns the call to wait for, or nil if the release is already complete.
     def begin_release(function)
       Thread.handle_interrupt(UNINTERRUPTED) do
-        # This may raise ThreadError, so it comes first: the leases are then still held.
+        # `@events.number` locks a mutex, which raises ThreadError in a Signal.trap handler. So it comes before any
+        # change of state: the leases are then still held, and `finish` can release them on another thread.
         number = @events.number
         @has_begun_release = true
         stop_watching
@@ -147,7 +149,8 @@ module Fencelock
       @members.each { |member| member.free(losses.delete(member.name)) }
     end
 
-    # Returns the reason of each loss. Only the set knows those that its release has found. A new watch replays them.
+    # Returns the reason of each loss by the lock's name. A loss that the release has found is known only to the set's
+    # handle, not to the member's. A new watch reports all earlier losses, so this starts one and collects them.
     def losses_by_name
       losses = {}
       number = @events.number

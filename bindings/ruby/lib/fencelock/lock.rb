@@ -15,7 +15,7 @@ module Fencelock
   #     puts "another client still holds the lock"
   #   end
   class Lock
-    # Stands for the timeout of a try. Unlike a timeout of 0, a try sends no request for the holder's name.
+    # Passed in place of a timeout by `try_acquire`. Unlike a timeout of 0, it sends no request for the holder's name.
     # @api private
     TRY = Object.new.freeze
 
@@ -33,7 +33,8 @@ module Fencelock
       @tick = tick
     end
 
-    # A value that is equal for locks that exclude each other. Each tick of a job has a lock of its own.
+    # A value that is equal for locks that exclude each other. It includes the tick of {Client#once}, as each tick has a
+    # lock of its own.
     # @api private
     def key = [@client.store.id, @name, @tick]
 
@@ -158,11 +159,12 @@ module Fencelock
       Transactions::Databases.clear_query_caches
     end
 
-    # Appends a lease that the transactions keep, if there is one. Returns the default timeout of a wait inside them.
+    # If the caller's transactions keep a lease of this lock from an earlier release, appends it to `leases` for reuse.
+    # Returns the default timeout of a wait inside a transaction, in seconds; nil for no limit.
     # @api private
     def borrow_into(leases, transactions) = transactions.lend(leases, @client, @name, @options)
 
-    # As {#acquire_into}, but always asks the server.
+    # As {#acquire_into}, but always asks the server, and never reuses a lease that a transaction keeps.
     # @api private
     def request_into(leases, timeout)
       return acquire_untraced(leases, timeout) unless Spans.wanted?

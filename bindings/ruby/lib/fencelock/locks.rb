@@ -26,7 +26,7 @@ module Fencelock
       held.first.leave
       result
     ensure
-      # This only releases if the block was left early.
+      # This only releases if the block was left early, as by an error. Otherwise `leave` has released the leases.
       held&.each(&:release_nowait)
     end
 

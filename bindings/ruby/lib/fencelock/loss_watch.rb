@@ -1,7 +1,8 @@
 # frozen_string_literal: true
 
 module Fencelock
-  # Calls a block for each loss in a set. One thread makes the calls, as a restart of the server can lose 10,000 leases.
+  # Calls the block of {Leases#on_lost} for each lease that is lost. One thread makes the calls in turn, as a restart of
+  # the server can lose 10,000 leases at once.
   # @api private
   class LossWatch
     def initialize(lease_set, block)
@@ -12,7 +13,8 @@ module Fencelock
       @pending = []
     end
 
-    # Called on the event thread, which the block must not delay.
+    # Queues a loss for the block. The event thread calls this, and must not be delayed, so another thread runs the
+    # block.
     def call(reason, name)
       @mutex.synchronize do
         @pending << [reason, name]
@@ -30,7 +32,7 @@ module Fencelock
     end
 
     def call_block(reason, name)
-      # A lambda or a method that was written for a single lease refuses a second argument.
+      # Pass only the reason to a block with one parameter. A lambda or a method would refuse a second argument.
       @block.arity == 1 ? @block.call(reason) : @block.call(reason, name)
     rescue StandardError => e
       Fencelock.logger.warn(Passwords.hide("the on_lost block of lock #{name.inspect} failed: #{e.inspect}"))

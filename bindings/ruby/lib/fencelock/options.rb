@@ -44,7 +44,8 @@ module Fencelock
 
     def group = @record.group
 
-    # Whether a lock with these options can be granted beside holders with the `others`.
+    # Whether a lock with these options can be granted while it has holders whose options are `others`: a reader among
+    # readers, or a semaphore with a free slot.
     def fit_beside?(others)
       return others.all?(&:shared?) if shared?
 

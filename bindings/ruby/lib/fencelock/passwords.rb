@@ -14,7 +14,7 @@ module Fencelock
     # Returns the value, or a placeholder for a text with a password.
     def self.without(value) = value.is_a?(String) && PASSWORD.match?(value.b) ? "<URL>" : value
 
-    # Replaces each text with a password that a message quotes, and any other password in it.
+    # Returns the message without passwords. A quoted text that has one becomes "<URL>", and any other password `***`.
     def self.hide(message)
       return message unless message.is_a?(String) && PASSWORD.match?(message.b)
 

@@ -50,7 +50,7 @@ module Fencelock
       end
     end
 
-    # A job whose lease a transaction keeps is done only at the commit.
+    # Marks a job as done. If a database transaction keeps the job's lease, that happens only at the commit.
     def self.mark_done(lease)
       transactions = Transactions.current
       is_kept = transactions && (lease.kept? || lease.keep(transactions))

@@ -28,7 +28,8 @@ module Fencelock
         [address.url(checks_name: !address.tls || Tls.checks_name?(address.tls, given)), options.merge(given)]
       end
 
-      # As {resolve}, but refuses a client whose settings don't name the locks that the program means.
+      # As {resolve}, but refuses a Redis client whose locks would be elsewhere than the program expects: one that has
+      # selected another database than its settings name, or that has ignored fencelock's parameters in its URL.
       def resolve_checked(target, given)
         selected = []
         parameters = []

@@ -16,12 +16,12 @@ module Fencelock
       end
     end
 
-    # Each version of Rails's dumper gets its schemas from this method.
+    # Hides the schema from `schema_names` during a dump. Each version of Rails's dumper gets its schemas from there.
     module Adapter
       def schema_names = Thread.current[:fencelock_dumping] ? super - ["fencelock"] : super
     end
 
-    # Rails loads the adapter only for a program that uses PostgreSQL.
+    # Prepends {Adapter} to PostgreSQL's adapter, if that is loaded. Rails loads it only for a program that uses it.
     def self.watch_postgres
       adapters = ::ActiveRecord::ConnectionAdapters
       adapters::PostgreSQLAdapter.prepend(Adapter) if adapters.const_defined?(:PostgreSQLAdapter, false)

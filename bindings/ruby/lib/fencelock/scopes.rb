@@ -1,8 +1,8 @@
 # frozen_string_literal: true
 
 module Fencelock
-  # Tracks the blocks of `synchronize` and `with_locks` that each fiber is inside, and refuses a wait that one of them
-  # blocks. A lease from `acquire` doesn't count, as another thread may be about to release it.
+  # Tracks the blocks of `synchronize` and `with_locks` that each fiber is inside, to refuse a wait for a lock that such
+  # a block holds. A lease from `acquire` doesn't count, as another thread may be about to release it.
   # @api private
   module Scopes
     # The locks of a block, their leases in the same order, and each lease's {Lease#loans} at the block's start.
@@ -31,8 +31,8 @@ module Fencelock
         end
       end
 
-      # Raises {WouldDeadlockError} if a wait for these locks could only end after a block that the wait itself stops.
-      # A try and a timeout of 0 are no waits.
+      # Raises {WouldDeadlockError} if one of these locks is held by a block that can't go on while the caller waits.
+      # `try_acquire` and a timeout of 0 don't wait, so they are never refused.
       def refuse_nested(locks, timeout)
         scopes = stopped_by_wait
         return if scopes.nil? || scopes.empty?
@@ -46,10 +46,12 @@ module Fencelock
 
       private
 
-      # ActionController::Live copies a fiber's variables to another thread, which must not share the stack.
+      # Returns this fiber's stack, or nil. It checks the stack's fiber, as ActionController::Live copies a fiber's
+      # variables to another thread, which must not share the stack.
       def own_stack = Thread.current[:fencelock_scopes]&.then { |stack| stack if stack.fiber.equal?(Fiber.current) }
 
-      # The thread refers to its fibers' stacks weakly, so that an unfinished fiber can be garbage-collected.
+      # Makes this fiber's stack, and lists it on the thread. That list is weak, so that an unfinished fiber can be
+      # garbage-collected.
       def new_stack
         thread = Thread.current
         stacks = thread.thread_variable_get(:fencelock_stacks)

@@ -6,8 +6,9 @@ require_relative "transactions/keeper"
 require_relative "transactions/orphans"
 
 module Fencelock
-  # The transactions of Active Record that a caller is inside, at most one for each database. A lock that is released
-  # inside them stays held until the last one ends. The C library decides which leases are kept and lent.
+  # The transactions of Active Record that a caller is inside, at most one for each database. A lease that is released
+  # inside them is *kept*: it stays held until the last one ends. A later acquire of that lock inside them is *lent* the
+  # same lease. The C library decides which leases are kept and lent.
   # @api private
   class Transactions
     # Returns the caller's transactions; nil if it has none.
@@ -43,7 +44,8 @@ module Fencelock
       end
     end
 
-    # Runs a wait, and adds the kept locks and the remedies to the error of its timeout.
+    # Runs the block, which waits for a lock. If it times out, the error's message also names the locks that the
+    # transactions keep, and says what to do.
     def explaining_timeout
       yield
     rescue AcquireTimeoutError => e

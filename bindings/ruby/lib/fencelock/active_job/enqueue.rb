@@ -29,7 +29,8 @@ module Fencelock
         # The enqueue whose adapter is running.
         def current = Thread.current[:fencelock_enqueue]
 
-        # Passes the adapter's calls through {Adapter}. Returns false if that is impossible.
+        # Makes a queue adapter's calls pass through {Adapter}. Returns false for a frozen adapter, which can't be
+        # changed.
         def watch(adapter)
           return true if adapter.is_a?(Adapter)
           return false if adapter.frozen?
@@ -51,8 +52,8 @@ module Fencelock
 
       def of?(id) = id == @lock.id
 
-      # Whether ActiveJob's callbacks have ended before the adapter was called. If the adapter is called later, the job
-      # is checked for a duplicate again.
+      # Whether ActiveJob's callbacks have ended before the queue's adapter was called, as when the job is held back
+      # until a commit. If the adapter is called later, the job is checked for a duplicate again.
       def put_off? = @put_off
 
       # Runs ActiveJob's remaining callbacks in the block.
@@ -67,7 +68,7 @@ module Fencelock
         end
       end
 
-      # Runs the adapter's call in the block.
+      # Wraps the call of the queue's adapter, which is the block. The job keeps its lock if that call succeeds.
       def store(&)
         @adapter_called = true
         # The inline adapter runs the whole job within the block, so the lock needs its full TTL now.

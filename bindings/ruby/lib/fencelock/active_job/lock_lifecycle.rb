@@ -27,14 +27,16 @@ module Fencelock
       # Returns the lock's fields for the serialized job; none until the job first uses its lock.
       def fields = @name ? {JobLock::NAME => @name, JobLock::TERMS => [strategy.to_s, ttl]} : {}
 
-      # Runs ActiveJob's `enqueue` in the block.
+      # Wraps ActiveJob's `enqueue`, which is the block. It first notes whether Rails or Sidekiq will hold the job back
+      # until the open transaction commits. Such a deferred job takes its lock only after that commit.
       def submitting
         @watch = nil
         @deferred = strategy != :while_executing && Queues.defers?(@job) && Enqueue.watch(@job.queue_adapter)
         yield.tap { |accepted| watch_deferral if accepted && @deferred }
       end
 
-      # Returns whether the job may go on to its queue.
+      # Acquires the job's lock, unless the job is deferred until a commit, and handles a conflict or an outage. Returns
+      # whether the job may go on to its queue.
       def admit
         @enqueued = true
         return true if @deferred ? !raises_before_commit? : acquire
@@ -98,7 +100,7 @@ module Fencelock
       # Whether the job has been in a queue before. Such a job is never refused.
       def accepted? = @dequeued || @job.executions.to_i.positive?
 
-      # Acquires the lock for the queue. Returns whether the job may enter it.
+      # Acquires the lock that the job holds while it is queued. Returns whether the job may enter its queue.
       def acquire
         return true.tap { lock.requeue(delay) } if accepted?
         return lock.enqueue(delay) unless Queues.table?(@job)
@@ -107,7 +109,8 @@ module Fencelock
         lock.enqueue(delay) || lock.enqueue_after_commit_of_holder(delay)
       end
 
-      # Whether the caller gets JobNotUnique now, while it can still rescue the error or roll back.
+      # Whether a deferred job with `on_conflict: :raise` finds its lock taken already. The caller then gets
+      # JobNotUnique before the commit, while it can still rescue the error or roll back.
       def raises_before_commit?
         !accepted? && option(:on_conflict) == :raise && Queues.in_transaction? && lock.holders.any?
       end
@@ -142,7 +145,8 @@ module Fencelock
         admit_in_outage(e)
       end
 
-      # Returns whether the job of a committed transaction is queued although it has no lock.
+      # Handles an outage of the lock's server after the job's transaction has committed. Returns true, so that the job
+      # is queued without its lock, unless the program has an `on_redis_connection_error` handler.
       def admit_in_outage(error)
         return handle_outage(error) if option(:on_redis_connection_error).respond_to?(:call)
 
@@ -168,7 +172,7 @@ module Fencelock
         return @job.logger&.info("Skipped a copy of the finished job #{@job.job_id}") if redelivery.finished?
 
         yield
-        # A job that has enqueued itself is not finished.
+        # A job that has enqueued itself again, as for a retry, is not finished, so its copies must not be skipped.
         redelivery.note_success unless @enqueued
       end
 

@@ -15,7 +15,8 @@ module Fencelock
       class << self
         def in_transaction? = TransactionWatch.open_connections.any?
 
-        # Whether the queue may be a table, to which a job belongs only once its transaction has committed.
+        # Whether the job's queue may be a table in the program's database. A job that is written there inside a
+        # transaction is queued only once that commits.
         def table?(job) = !OUTSIDE_DATABASE.include?(job.class.queue_adapter_name)
 
         # Whether Rails or Sidekiq holds the job back until the open transaction has committed.
@@ -23,7 +24,7 @@ module Fencelock
 
         # Whether the program has called `Sidekiq.transactional_push!`, which sets the option `client_class`.
         def sidekiq_defers?(job)
-          # ActiveJob::TestHelper replaces the adapter, but not `queue_adapter_name`.
+          # Test the adapter's class, as ActiveJob::TestHelper replaces the adapter, but not `queue_adapter_name`.
           return false unless job.queue_adapter.class.name&.end_with?("SidekiqAdapter")
 
           SIDEKIQ_WRAPPERS.filter_map(&:safe_constantize).any? do |wrapper|
@@ -33,7 +34,8 @@ module Fencelock
 
         private
 
-        # Rails 7.2 has :always, :never and :default for this setting, Rails 8.1 true and false, and Rails 8.0 all five.
+        # Whether the job's `enqueue_after_transaction_commit` is on. Rails 7.2 has :always, :never and :default for
+        # this setting, Rails 8.1 true and false, and Rails 8.0 all five.
         def rails_defers?(job)
           return false unless defined?(::ActiveJob::EnqueueAfterTransactionCommit)
           return false unless job.is_a?(::ActiveJob::EnqueueAfterTransactionCommit)

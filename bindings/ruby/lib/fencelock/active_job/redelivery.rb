@@ -4,15 +4,16 @@ require "digest/sha2"
 
 module Fencelock
   module ActiveJobLocks
-    # Skips a copy of a job that has waited for the job's own run, if that run has succeeded.
+    # Skips a second delivery of a job whose first delivery has succeeded meanwhile.
     #
-    # A queue such as SQS delivers a job again if its run takes long. The copy waits for that run, which may be ending
-    # in a shutdown. A run that succeeds while a copy waits leaves a marker: a lock that is named after the job.
+    # A queue such as SQS delivers a job again if its run takes long. The copy waits for the lock of that run, which may
+    # yet be aborted by a shutdown. A run that succeeds while a copy waits leaves a marker for the copy: a lock that is
+    # named after the job.
     # @api private
     class Redelivery
       def initialize(job, lock)
         @lock = lock
-        # A retry has the same id, but is enqueued anew.
+        # The marker includes `enqueued_at`, so that a retry, which has the same job id, is not taken for a copy.
         @marker = "finished job #{Digest::SHA256.hexdigest("#{job.job_id} #{job.enqueued_at.inspect}")}"
       end
 

@@ -2,12 +2,12 @@
 
 module Fencelock
   module ActiveJobLocks
-    # Reports how the transactions end in which a job was enqueued. It registers as a record of each transaction to get
-    # its callbacks, which a savepoint passes on to its parent.
+    # Reports the commit or rollback of the transactions in which a job was enqueued. To get their callbacks, it
+    # registers as a record of each transaction. A savepoint passes its records on to its parent.
     # @api private
     class TransactionWatch
       class << self
-        # Returns the connections for whose commit a job can wait.
+        # Returns the caller's connections that are inside a joinable transaction, for whose commit a job can wait.
         def open_connections
           return [] unless defined?(::ActiveRecord::Base)
 
@@ -16,13 +16,14 @@ module Fencelock
           all.filter_map(&:active_connection?).select { |connection| connection.current_transaction.joinable? }
         end
 
-        # Returns the id of the first job with each lock's name, among those of a transaction that is about to commit.
+        # Returns a hash, stored on a transaction that is about to commit, from each lock's name to the id of the
+        # transaction's first job with that lock.
         def first_jobs(transaction)
           transaction.instance_variable_get(:@fencelock_jobs) || transaction.instance_variable_set(:@fencelock_jobs, {})
         end
       end
 
-      # The block gets the watch after the last commit, or after the first rollback.
+      # The block is called with this watch once all `connections` have committed, or at the first rollback.
       def initialize(lock, connections, &on_end)
         @lock = lock
         @uncommitted = connections.size
@@ -32,8 +33,8 @@ module Fencelock
 
       def committed? = @uncommitted.zero?
 
-      # Whether the commit also brings an earlier job with the same lock. That job covers the whole transaction, even if
-      # a worker is so quick that its lock is free again.
+      # Whether the same transaction has enqueued an earlier job with the same lock. That job sees all of the
+      # transaction's writes, so this one is a duplicate, even if a quick worker has freed the lock again.
       def repeated? = @repeated
 
       # Whether an error in another callback of the commit makes Rails skip the remaining ones.

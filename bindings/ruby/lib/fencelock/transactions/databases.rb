@@ -18,7 +18,8 @@ module Fencelock
         # Whether a statement has failed in a transaction of PostgreSQL. The server then answers the COMMIT with a
         # rollback, which Active Record takes for a success.
         def failed?(connection)
-          # `raw_connection` would turn off lazy transactions. Before Rails 7.1, the variable is `@connection`.
+          # Read the variable, as the method `raw_connection` would turn off lazy transactions. Before Rails 7.1, the
+          # variable is `@connection`.
           raw = connection.instance_variable_get(:@raw_connection) || connection.instance_variable_get(:@connection)
           raw.respond_to?(:transaction_status) && !raw.finished? && raw.transaction_status == ::PG::PQTRANS_INERROR
         end
@@ -40,7 +41,7 @@ module Fencelock
           [handler, *legacy_handlers].uniq.flat_map(&:all_connection_pools)
         end
 
-        # Before Rails 7.1, each role may have a handler of its own.
+        # Returns the connection handlers of all roles. Before Rails 7.1, each role may have a handler of its own.
         def legacy_handlers
           base = ::ActiveRecord::Base
           settings = ::ActiveRecord.respond_to?(:legacy_connection_handling) ? ::ActiveRecord : base
@@ -52,8 +53,8 @@ module Fencelock
           connection if connection && !locked_by_another?(connection.lock)
         end
 
-        # In Rails' tests, all threads share one connection. A transaction holds that connection's lock, and belongs
-        # only to the thread that has opened it.
+        # Whether another thread holds this mutex of a connection. In Rails' tests, all threads share one connection. A
+        # transaction holds that connection's mutex, and belongs only to the thread that has opened it.
         def locked_by_another?(lock)
           return lock.mon_locked? && !lock.mon_owned? if lock.respond_to?(:mon_owned?)
 

@@ -2,9 +2,9 @@
 
 module Fencelock
   class Transactions
-    # Reports the end of a transaction to its {Keeper}. Active Record's own callbacks can't do that: they run in the
-    # order of their registration, but the check must follow the program's `before_commit` callbacks, and the release
-    # must precede its `after_commit` callbacks.
+    # Reports the end of a transaction to its {Keeper}. Active Record's own callbacks can't do that, as they run in the
+    # order of their registration. The check of the leases must follow the program's `before_commit` callbacks, and
+    # their release must precede its `after_commit` callbacks.
     # @api private
     module Hooks
       # Installs the hooks when the first transaction needs them. They also apply to transactions that are open.
@@ -12,7 +12,7 @@ module Fencelock
         adapters = ::ActiveRecord::ConnectionAdapters
         return if adapters::AbstractAdapter < Connection
 
-        # Inside the transaction of a test, the program's outermost transaction is a savepoint.
+        # Savepoints need the hooks, too: inside a test's transaction, the program's outermost one is a savepoint.
         [adapters::RealTransaction, adapters::SavepointTransaction].each { |kind| kind.prepend(Transaction) }
         adapters::AbstractAdapter.prepend(Connection)
       end
@@ -39,8 +39,9 @@ module Fencelock
             has_database_failed = true
             raise
           ensure
-            # Active Record itself would not roll back after `commit_transaction` or a `throw`. The rollback also waits
-            # for an interrupted COMMIT, which must not take effect after the release.
+            # If the commit was stopped, as by a lost lease, roll back here. Active Record itself would not after
+            # `commit_transaction` or a `throw`. The rollback also waits for an interrupted COMMIT, which must not take
+            # effect after the locks are released.
             state.completed? || has_database_failed ? keeper.finish : connection.rollback_transaction(self)
           end
         end
@@ -51,7 +52,8 @@ module Fencelock
           Keeper.of(self)&.finish
         end
 
-        # Rails 6.1 skips `rollback` if the database has rolled back by itself, as after a deadlock.
+        # Releases the locks if `rollback` has not. Rails 6.1 skips `rollback` if the database has rolled back by
+        # itself, as after a deadlock.
         def rollback_records
           Keeper.of(self)&.finish
           super
@@ -60,7 +62,7 @@ module Fencelock
 
       # Extends Active Record's connections.
       module Connection
-        # A disconnect, a reconnect and a reset drop the open transaction without any callback.
+        # Releases the locks of a transaction that a disconnect, a reconnect or a reset drops without any callback.
         def reset_transaction(...)
           manager = transaction_manager
           super

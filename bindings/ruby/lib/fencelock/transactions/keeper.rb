@@ -20,7 +20,8 @@ module Fencelock
       attr_reader :number
       # The kept leases by their handles.
       attr_reader :leases
-      # For the lease of each finished job, the states of the transactions and savepoints that have to commit.
+      # For the lease of each finished `once` or `every` job, the states of the transactions and savepoints that have to
+      # commit before the job is marked as done.
       attr_reader :jobs
       # The procs to call after the release of the locks.
       attr_reader :postponed
@@ -42,13 +43,13 @@ module Fencelock
 
       def job_done?(lease) = @jobs[lease]&.all? { |state| state.committed? || !state.finalized? }
 
-      # Keeps the finished jobs from being marked as done. The keepers of other databases share these arrays, so they
-      # don't mark the jobs either.
+      # Keeps the finished jobs from being marked as done, by adding a rolled-back state to each. The keepers of other
+      # databases share the arrays of states, so they don't mark the jobs either.
       def undo_jobs
         @jobs.each_value { |states| states << ::ActiveRecord::ConnectionAdapters::TransactionState.new(:rolledback) }
       end
 
-      # Raises {LockLostError} unless the transaction may commit. It asks the servers.
+      # Asks the servers to confirm the kept leases before a commit. Raises {LockLostError} if one has ended.
       def check
         return Fencelock.call_uniffi { FencelockCalls.check_transaction(@number) } unless @has_ended
 
@@ -89,7 +90,7 @@ module Fencelock
         end
         set&.release_now
       rescue Error => e
-        # The engine warns of a loss and of an outage by itself.
+        # Debug level is enough, as the engine already warns of a loss and of an outage.
         text = "the release at the end of a transaction failed: #{e.message}"
         Fencelock.logger.add(Logger::DEBUG, LogMessage.new(text, text, {lock: e.lock}.compact))
       ensure

@@ -6,14 +6,15 @@ module Fencelock
     # Ruby reports no thread's end, so a thread looks at the open {Keeper}s for as long as there are any.
     # @api private
     module Orphans
-      # The seconds between two looks.
+      # The seconds between two checks for orphaned transactions.
       INTERVAL = 0.5
 
       @mutex = Mutex.new
       @keepers = {}
 
       class << self
-        # Watches and returns the keeper that the block makes. In a handler of Signal.trap, it raises ThreadError first.
+        # Watches and returns the keeper that the block makes. In a handler of Signal.trap, the mutex raises ThreadError
+        # before the block runs, so no keeper is left unwatched.
         def watch
           @mutex.synchronize do
             # A forked process lacks the thread, and the parent's transactions are not its own.

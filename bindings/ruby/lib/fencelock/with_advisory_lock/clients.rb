@@ -2,9 +2,9 @@
 
 module Fencelock
   module AdvisoryLocks
-    # The clients of the models' databases. A program may connect to its tenant's database for each request, and can
-    # close only Active Record's connections. So an idle client is closed once Active Record has closed its pool, unless
-    # it is among the most recently used.
+    # Caches one fencelock client for each database of the models. A program may connect to its tenant's database for
+    # each request, and can close only Active Record's connections. So an idle client is closed once Active Record has
+    # closed its pool, unless it is among the most recently used.
     # @api private
     module Clients
       # How many idle clients stay connected although Active Record has left their databases.
@@ -12,7 +12,8 @@ module Fencelock
 
       # A client, the pool of its last call, and the number of its running calls.
       Entry = Struct.new(:client, :pool, :calls) do
-        # Having no running call is not enough, as a lock with `transaction: true` outlasts its call.
+        # Whether the client may be closed. It must also have no lease, as a lock with `transaction: true` outlasts its
+        # call.
         def idle?
           calls.zero? && (pool.discarded? || !pool.connected?) &&
             !Fencelock.call_uniffi { FencelockCalls.has_leases(client.handle) }
@@ -38,7 +39,8 @@ module Fencelock
 
         private
 
-        # Returns the URL's entry, and the entries that have made room for it.
+        # Counts a call on the URL's entry, which it adds if needed. Returns that entry, and the idle entries that it
+        # has evicted, whose clients the caller must close.
         def enter(url, pool)
           known = @entries.delete(url)
           unwanted = known ? [] : remove_idle

@@ -60,7 +60,8 @@ module Fencelock
         return reenter(shared) if @lease
 
         lock = @client.lock(Hold.lock_name(@name), shared:, group: "advisory locks")
-        # The gem with_advisory_lock gets a free lock however short the timeout is, and refuses no server.
+        # Like the gem with_advisory_lock, get a free lock however short the timeout is, and accept a server that may
+        # evict the lock.
         @lock = lock.with_full_first_attempt.for_drop_in
         Hold.translate_outage { @lease = @lock.acquire(timeout:) }
         @all[[@client, @name]] = self

@@ -2,8 +2,9 @@
 
 module Fencelock
   module AdvisoryLocks
-    # Keeps a hold for as long as PostgreSQL keeps a transaction's advisory lock: until the outermost transaction ends,
-    # or a savepoint around the acquire is rolled back. The lock is free before any callback of that end runs.
+    # Keeps a lock with `transaction: true` for as long as PostgreSQL keeps a transaction's advisory lock: until the
+    # outermost transaction ends, or a savepoint around the acquire is rolled back. The lock is free before any
+    # `after_commit` or `after_rollback` callback runs.
     # @api private
     class TransactionHold
       def self.all = Thread.current[:fencelock_advisory_transactions] ||= []
@@ -12,7 +13,7 @@ module Fencelock
       module Ending
         def fencelock_holds = @fencelock_holds ||= []
 
-        # A lost lease raises, which rolls the transaction back.
+        # Checks the leases after the program's `before_commit` callbacks. A lost one raises, which causes a rollback.
         def before_commit_records = super.tap { @fencelock_holds&.each(&:check) }
 
         def commit_records
@@ -47,7 +48,7 @@ module Fencelock
 
       def check = @hold.lease.check
 
-      # Passes the hold from a released savepoint to the transaction around it, if there is one.
+      # After a savepoint's release, passes the hold to the transaction around it. After the outermost commit, ends it.
       def commit = open? && !only_test_transaction? ? join_transaction : finish
 
       def finish

@@ -23,8 +23,8 @@ type companion struct {
 	// calls counts the running calls that use the client. companionsMutex guards it.
 	calls int
 	keys  dropin.KeyCheck
-	// pinged is closed after the companion's ping. The check of the keys waits for that. During the ping, the pool
-	// would give the check a new connection, which lacks the program's SELECT.
+	// pinged is closed after the ping in closeWhenUnused. checkKeys waits for that: while the ping occupies a connection,
+	// go-redis would give the check a new one, which has not run the program's SELECT.
 	pinged chan struct{}
 	// checkNow asks the companion to check at once whether it can close.
 	checkNow chan struct{}
@@ -46,7 +46,8 @@ func borrow(delegate redis.UniversalClient) (client *fencelock.Client, done func
 		if err != nil {
 			return nil, nil, err
 		}
-		// A program with a go-redis client for each request may close thousands of them between two regular checks.
+		// Ask the other companions to close now if they can. A program with a go-redis client for each request may close
+		// thousands of those within one closeCheckInterval.
 		for _, other := range companions {
 			select {
 			case other.checkNow <- struct{}{}:

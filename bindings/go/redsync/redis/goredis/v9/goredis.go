@@ -21,8 +21,9 @@ func asTypeOf[T ~string](_ T, text string) T { return T(text) }
 // NewPool returns a pool for the server of this client. If goredisfencelock.Connect can't read the client's settings,
 // each call of a mutex fails with that error. The pool also works with redsync itself.
 //
-// Before the first lock, a short-lived key shows whether the client writes where its options say. If not, locks fail with
-// ErrInvalidArgument. No lock is granted without that answer. A wrapper of a client is checked before each lock.
+// Before the first lock, the pool writes a short-lived key through the client, to check that it uses the server and
+// database that its options name. If not, locks fail with ErrInvalidArgument. No lock is granted until the check has an
+// answer. A program's own wrapper of a client is checked before each lock.
 //
 // fencelock has a connection of its own for each go-redis client, and closes it within 0.1 s after that client.
 func NewPool(delegate redis.UniversalClient) redsyncredis.Pool {

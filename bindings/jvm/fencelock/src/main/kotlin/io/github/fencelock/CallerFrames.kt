@@ -24,7 +24,10 @@ internal suspend inline fun <T> tracingCallers(call: () -> T): T = try {
     throw failed
 }
 
-/** A resumed coroutine has only its innermost function on the thread's stack. Its continuations know the others. */
+/**
+ * Adds the calling coroutine's frames to this exception's stack trace. A resumed coroutine has only its innermost
+ * function on the thread's stack, so the outer ones are read from its continuations.
+ */
 internal suspend fun FencelockException.addCoroutineFrames() {
     val caller = suspendCoroutineUninterceptedOrReturn<CoroutineStackFrame?> { it as? CoroutineStackFrame }
     val frames = generateSequence(caller) { it.callerFrame }.mapNotNull { it.getStackTraceElement() }

@@ -19,7 +19,10 @@ private const val STATUS_CLOSED = 8
  */
 internal val callbackPool: ExecutorService = Executors.newCachedThreadPool(::newCallbackThread)
 
-/** Runs callbacks one after another, as a restart of the server can lose 10,000 leases. It needs no shutdown. */
+/**
+ * Returns an executor that runs callbacks one after another. A restart of the server can lose 10,000 leases at once,
+ * which must not start a thread each. The thread ends after 1 s without work, so the executor needs no shutdown.
+ */
 internal fun newSerialExecutor(): Executor =
     ThreadPoolExecutor(0, 1, 1, TimeUnit.SECONDS, LinkedBlockingQueue(), ::newCallbackThread)
 
@@ -49,7 +52,10 @@ internal class Events(private val client: Long) {
     /** The pending calls by their IDs. The caller or the event adds the entry, whichever comes first. */
     private val calls = ConcurrentHashMap<Long, CompletableFuture<Outcome>>()
 
-    /** The listeners of sets, by the IDs of their calls. Each can get many events. */
+    /**
+     * The loss listeners of sets of leases ([Leases]), by the call ID under which each watch was started. Unlike an
+     * entry of [calls], a listener stays after an event, as it gets one for each lease that is lost.
+     */
     private val setWatches = ConcurrentHashMap<Long, (LockLostException) -> Unit>()
 
     fun start() {
@@ -66,7 +72,10 @@ internal class Events(private val client: Long) {
             call.whenComplete { _, _ -> calls.remove(callId) }
         }
 
-    /** Passes each loss of this call to a listener, until [forget]. It runs on the event thread, and must not block. */
+    /**
+     * Passes each lost lease that is reported under this call ID to a listener, until [forget]. The listener runs on
+     * the event thread, so it must not block.
+     */
     fun watchEach(callId: Long, listener: (LockLostException) -> Unit) {
         setWatches[callId] = listener
     }

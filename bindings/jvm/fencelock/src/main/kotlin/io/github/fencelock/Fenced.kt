@@ -18,7 +18,10 @@ private const val ROOM_FOR_LOCK_KEYS = 512
  */
 public class Fenced internal constructor(
     private val sender: ScriptSender,
-    /** Returns the native handle of the lease or the set, or 0 after a lease's release. Null without a lease. */
+    /**
+     * Returns the native handle of the [Lease] or the [Leases], or 0 after a lease's release. The function is null if
+     * the program gave only a lock's name and a fencing token.
+     */
     private val lease: (() -> Long)?,
     private val name: String,
     private val fence: Long,
@@ -93,7 +96,8 @@ public class Fenced internal constructor(
 
     /** Throws for a refused token or a failed command. After a refusal, the engine checks whether the lease is lost. */
     private fun throwFailure(status: Long, replies: List<Any?>): Nothing {
-        // After a refusal, the first reply tells which lock of a set is lost.
+        // A negative status is the number of the command that failed. Otherwise the script has refused to run, and for
+        // several leases, the first reply tells which lock is lost.
         val failure = replies.getOrNull(maxOf(-status - 1, 0).toInt())
         val text = failure as? ByteArray ?: failure?.toString()?.toByteArray()
         val (handle, error) = (lease?.invoke() ?: 0L) to LongArray(1)

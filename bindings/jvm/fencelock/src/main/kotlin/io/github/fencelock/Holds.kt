@@ -165,7 +165,7 @@ internal class ExpiringHold(granted: Lease) : ThreadHold() {
         val isConfirmed = try {
             token.release()
         } catch (failed: FencelockException) {
-            // An exception would make the caller repeat work that has succeeded.
+            // Only log the failed release. An exception would make the caller repeat work that has succeeded.
             val line = "a release was not confirmed, so the lock may stay taken until it expires: ${failed.message}"
             // In an outage the engine warns, and combines its warnings.
             val level = if (failed is UnavailableException) System.Logger.Level.DEBUG else System.Logger.Level.WARNING

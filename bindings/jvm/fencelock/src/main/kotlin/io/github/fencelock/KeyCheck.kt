@@ -4,12 +4,16 @@ import io.github.fencelock.clients.SpringKeys
 import io.github.fencelock.clients.isA
 import java.util.UUID
 
-/** How many characters of the lock's name begin a probe's key, so that an ACL treats both alike. */
+/**
+ * How many characters of the lock's name begin the key of a probe, so that an ACL treats that key like the lock's. A
+ * probe is a short-lived key that the Redis client writes, and that fencelock must then find.
+ */
 private const val PROBE_NAME_LENGTH = 100
 
 /**
- * Proves that a drop-in's client sees the keys of Spring's Redis client. A subclass can select a database, and a
- * factory can be given another one. Old and migrated processes would then hold a lock together.
+ * Checks that a drop-in, which replaces another lock library, sees the same keys as Spring's Redis client. fencelock
+ * connects by that client's settings, but a subclass can select another database, and a factory can be given another
+ * one later. A process with the old library and one with the drop-in could then hold the same lock.
  *
  * Other clients are not checked: Jedis's pools undo a `SELECT`, and Lettuce's and Redisson's own clients take no locks
  * that a drop-in shares.

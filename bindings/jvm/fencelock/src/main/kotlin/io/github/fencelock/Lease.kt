@@ -57,13 +57,17 @@ public class Lease internal constructor(
     @Volatile
     private var endListener: (() -> Unit)? = null
 
-    /** Whether a transaction has kept the lease, so that a release outside of it must ask the core, too. */
+    /**
+     * Whether a database transaction has ever kept this lease past a release. Each later release must then go through
+     * [keepIn], even outside a transaction, as the lease may have to go back to the transaction that has lent it.
+     */
     @Volatile
     internal var wasKept = false
         private set
 
     /**
-     * The last finished run of this lease's job. The server has no done marker for it until its transaction commits.
+     * The last run of a `once` or `every` job that has finished under this lease. Inside a transaction, only this field
+     * records the run, as the server gets the done marker after the commit.
      */
     @Volatile
     internal var finishedJob: FinishedJob? = null
@@ -163,7 +167,10 @@ public class Lease internal constructor(
      */
     override fun close(): Unit = closeIn(joinedTransactions())
 
-    /** As [close], inside these transactions only. The Spring starter calls it. */
+    /**
+     * As [close], but the `joined` transactions may keep the lease, in place of this thread's current ones. The Spring
+     * starter calls it.
+     */
     @JvmName("closeIn")
     internal fun closeIn(joined: List<SpringTransaction>) {
         if (state.handle != 0L) endScope { awaitReleaseBlocking(beginRelease(mayBlock(), isScopeEnd = true, joined)) }
@@ -293,14 +300,17 @@ public class Lease internal constructor(
     /** Releases a lease that a transaction has kept until its end. */
     internal fun releaseNow() = awaitReleaseBlocking(requestRelease(mayBlock(), isScopeEnd = false))
 
-    /** Gives the lease back to the transactions that have lent it, when the program never received it. */
+    /**
+     * Undoes an acquire whose lease the program never received. A lease that a transaction has lent goes back to that
+     * transaction, and any other is released.
+     */
     internal fun giveBack() {
         if (!keepIn(emptyList())) releaseNoWait()
     }
 
     /**
-     * Asks these transactions, and those that have lent the lease, to keep it in place of a release. Returns whether
-     * one keeps it.
+     * Asks the `joined` transactions, and those that have lent the lease to a later acquire, to keep it held until they
+     * end, in place of a release. Returns whether one keeps it.
      *
      * @throws NotHeldException if a transaction keeps the lease, and the program has released it before
      */
@@ -308,7 +318,8 @@ public class Lease internal constructor(
         val handle = state.handle
         if (handle == 0L || (joined.isEmpty() && !wasKept)) return false
         val keepers = joined.map { it.kept }
-        // The transactions must know the lease first, as another thread may end them.
+        // Record the lease in the transactions before the core keeps it. Another thread may end one of them at any
+        // moment, and must then find the lease to release it.
         keepers.forEach { it.leases[handle] = this }
         if (!callUniffi { keepLease(keepers.map { it.number }, handle) }) {
             keepers.forEach { it.leases.remove(handle) }
@@ -319,7 +330,10 @@ public class Lease internal constructor(
         return true
     }
 
-    /** Frees a lease that its set has released. */
+    /**
+     * Frees the handle and the loss watch of a lease that was released as part of a [Leases]. `mayBeLost` is true if
+     * that release has failed. The reason of a loss is then saved, as it can't be read without the handle.
+     */
     internal fun free(mayBeLost: Boolean) {
         if (mayBeLost) state.lost = lostReason
         client.events.forget(state.watch)

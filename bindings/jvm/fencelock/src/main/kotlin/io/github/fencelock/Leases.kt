@@ -26,13 +26,16 @@ import java.util.function.Consumer
 public class Leases internal constructor(private val leases: List<Lease>) :
     List<Lease> by leases,
     AutoCloseable {
-    /** The set's events come from the client of its first lease. */
+    /** The dispatcher that reports the release and the losses of all these leases: that of the first lease's client. */
     private val events = leases.first().events
 
-    /** The native set. It outlives the release, so that it still knows the first loss. Freeing it releases nothing. */
+    /**
+     * The C library's handle for all these leases as one set. It outlives the release, so that it still knows the first
+     * loss. Freeing it releases nothing.
+     */
     internal val handle: Long = join(leases)
 
-    /** The IDs of the calls that report losses. */
+    /** The call IDs under which the loss listeners are registered in [events], so that the release can remove them. */
     private val watches = ConcurrentLinkedQueue<Long>()
     private val isClosed = AtomicBoolean()
 
@@ -85,10 +88,10 @@ public class Leases internal constructor(private val leases: List<Lease>) :
     public suspend fun release(): Unit = tracingCallers { awaitRelease(isScopeEnd = false) }
 
     /**
-     * Releases the leases that are left, together. One failed release stops no other.
+     * Releases, together, all leases that were not yet released. One failed release stops no other.
      *
      * @throws LockLostException for the first loss
-     * @throws NotHeldException if no lease was left
+     * @throws NotHeldException if all leases were released before
      * @throws UnavailableException if the server did not confirm a release, which is retried in the background
      */
     @JvmName("release")
@@ -184,7 +187,7 @@ public class Leases internal constructor(private val leases: List<Lease>) :
             done[0] != 0 -> CompletableFuture.completedFuture(null)
             else -> events.outcome(callId).thenApply { it.failure }
         }
-        // This frees the handles and the callbacks. It sends nothing, as the set's release has ended the leases.
+        // `free` only frees each lease's handle and callbacks. It sends nothing, as the release above has ended them.
         return result.whenComplete { failure, _ -> leases.forEach { it.free(mayBeLost = failure != null) } }
     }
 

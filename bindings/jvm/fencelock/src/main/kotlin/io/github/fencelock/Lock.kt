@@ -169,12 +169,15 @@ public class Lock private constructor(
     @JvmName("asDropIn")
     internal fun asDropIn(): Lock = with { copy(dropIn = true) }
 
-    /** Makes this lock a drop-in's, which accepts a server that can't keep it, and which no transaction keeps. */
+    /**
+     * Marks this lock as that of a drop-in for another lock library. As in that library, it is granted even on a Redis
+     * that may evict it, and a transaction does not delay its release.
+     */
     @InternalFencelockApi
     @JvmSynthetic
     public fun forDropIn(): Lock = asDropIn()
 
-    /** Makes this lock an election's, whose waits have no default timeout. */
+    /** Marks this lock as an election's. A candidate's wait then gets no default timeout, even inside a transaction. */
     internal fun forCampaign(): Lock = with { copy(campaign = true) }
 
     internal val followsTransactions: Boolean get() = options.untilCommit && !options.dropIn
@@ -260,7 +263,7 @@ public class Lock private constructor(
 
     private suspend fun awaitSuspending(timeout: Long): Lease = borrowOr(timeout) { requestSuspending(it) }
 
-    /** Acquires the lock from the server, whatever a transaction keeps. */
+    /** Acquires the lock from the server. Unlike [borrowOr], it never reuses a lease that a transaction keeps. */
     internal suspend fun requestSuspending(timeout: Long): Lease =
         awaitAccepted(beginAcquire(timeout, false)) { outcome ->
             suspendCancellableCoroutine<Unit> { caller -> outcome.whenComplete { _, _ -> caller.resume(Unit) } }
@@ -347,7 +350,7 @@ public class Lock private constructor(
         return borrowOr(timeout, bound) { requestBlocking(it) }
     }
 
-    /** Acquires the lock from the server, whatever a transaction keeps. */
+    /** Acquires the lock from the server. Unlike [borrowOr], it never reuses a lease that a transaction keeps. */
     internal fun requestBlocking(timeout: Long): Lease = awaitAccepted(beginAcquire(timeout, mayBlock())) { it.get() }
 
     /** Returns a lease that a transaction of this thread keeps, or else calls `request` with the timeout to use. */
@@ -360,7 +363,10 @@ public class Lock private constructor(
         return inside.lent.single() ?: inside.givingBackOnFailure { request(inside.timeout) }
     }
 
-    /** Asks the core what an acquire inside the transactions with these numbers has to do. */
+    /**
+     * Asks the core whether one of these transactions, given by [Transaction.number], keeps a lease of this lock that
+     * an acquire can reuse. The result has that lease, if any, and the default timeout of a wait inside a transaction.
+     */
     internal fun prepareAcquire(transactions: List<Long>): AcquirePlan = try {
         callUniffi { acquireInTransaction(transactions, client.handle, name, nativeOptions.handle) }
     } finally {

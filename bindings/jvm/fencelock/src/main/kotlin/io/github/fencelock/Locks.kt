@@ -11,7 +11,7 @@ import kotlin.time.Duration as KotlinDuration
  * without `Blocking`.
  */
 public class Locks internal constructor(given: List<Lock>) {
-    /** A copy, as the program may change its list. */
+    /** A copy of the given locks, as the program may change its list later. */
     private val locks = given.toList()
 
     private val first = locks.firstOrNull()?.combinedWith(locks.drop(1))
@@ -67,7 +67,10 @@ public class Locks internal constructor(given: List<Lock>) {
         return borrowOr(timeout, Lock::requestBlocking)
     }
 
-    /** Takes the leases that this thread's transactions keep, and acquires the other locks as a set by `request`. */
+    /**
+     * Reuses the leases that this thread's transactions keep, and acquires the other locks together by `request`. That
+     * gets the first of those locks, combined with the rest, and the timeout in ms.
+     */
     private inline fun borrowOr(timeout: Long, request: (Lock, Long) -> Lease): Leases {
         val inside = beginInTransactions(locks, timeout) ?: return Leases(collectLeases(request(first, timeout)))
         val missing = locks.filterIndexed { index, _ -> inside.lent[index] == null }

@@ -72,7 +72,10 @@ internal object Native {
         error: LongArray,
     ): Int
 
-    /** Starts a release. `isScopeEnd` is true at the end of a scope, where `confirmRelease` applies. */
+    /**
+     * Starts a release. `isScopeEnd` is true for `close` and the end of `withLock`, which don't wait for the server if
+     * the lock has `confirmRelease` off.
+     */
     fun releaseOrBegin(
         lease: Long,
         mayBlock: Boolean,

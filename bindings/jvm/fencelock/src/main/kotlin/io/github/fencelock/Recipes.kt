@@ -216,8 +216,8 @@ private fun Lock.runJob(lease: Lease, job: Job): Boolean {
 }
 
 /**
- * Postpones a finished job's done marker until this thread's transactions have committed. Returns false if there are
- * none.
+ * Postpones a finished job's done marker until this thread's transactions have committed. Returns false if there is no
+ * transaction to wait for, so that the caller must write the marker now.
  */
 private fun Lock.postponeMark(lease: Lease): Boolean {
     val joined = if (followsTransactions) joinedTransactions() else emptyList()

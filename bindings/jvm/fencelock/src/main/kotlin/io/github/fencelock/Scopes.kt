@@ -10,8 +10,9 @@ import kotlinx.coroutines.withContext
 import java.util.concurrent.atomic.AtomicReference
 
 /**
- * Runs an action under a lease or a set, and cancels it at a loss. `watch` registers a listener for losses, and `leave`
- * releases after the action has ended. The action's own exception takes precedence, with the loss as a suppressed one.
+ * Runs an action while a [Lease] or [Leases] is held, and cancels it at a loss. `watch` registers a listener for
+ * losses, and `leave` releases after the action has ended. If the action throws, its exception takes precedence, with
+ * the loss as a suppressed one.
  */
 internal suspend fun <T> runScope(
     watch: ((LockLostException) -> Unit) -> Unit,
@@ -35,7 +36,8 @@ internal suspend fun <T> runScope(
     val loss = when {
         failure == null -> found
 
-        // The release reports no loss if the action has released its lease, or if a `once` job is marked as done.
+        // A loss may have cancelled the action although the release reports none: if the action has released its lease,
+        // or if a `once` job is marked as done. So fall back on the loss that the listener has noticed.
         failure is CancellationException && currentCoroutineContext().isActive -> found ?: noticed.get()
 
         else -> null
@@ -58,7 +60,7 @@ internal inline fun endScope(release: () -> Unit) {
         // The scope's body has released the lease itself.
     } catch (failed: FencelockException) {
         val fields = failed.lock?.let { mapOf("lock" to it) }.orEmpty()
-        // The engine warns of this, and combines the warnings of an outage.
+        // Debug level is enough: the engine already warns of a failed release, and combines an outage's warnings.
         writeLog(System.Logger.Level.DEBUG, "a scope's release failed: ${failed.message}", fields)
     }
 }

@@ -12,8 +12,10 @@ import java.sql.Connection
 import java.util.concurrent.ConcurrentLinkedDeque
 
 /**
- * A transaction of Spring on this thread. A call of fencelock finds the current one by itself. The Spring Boot starter
- * also reports each transaction of a manager bean, as only a manager knows its resource and the moment of its commit.
+ * Follows one transaction of Spring on this thread, so that locks released inside it stay held until it ends.
+ *
+ * Each call of fencelock finds Spring's current transaction by itself. The Spring Boot starter also *reports* each
+ * transaction of a manager bean, as only a manager knows its resource and the moment of its commit.
  *
  * The class is loaded only if spring-tx is there. The starter can use it, as Java ignores `internal`.
  */
@@ -61,7 +63,10 @@ internal class SpringTransaction private constructor(
     var keptIfAny: Transaction? = null
         private set
 
-    /** What the transaction keeps. It is made at its first use, so a transaction without locks costs no native call. */
+    /**
+     * The leases and jobs that this transaction keeps until its end. The object is made at its first use, so a
+     * transaction without locks costs no native call.
+     */
     val kept: Transaction
         get() = keptIfAny ?: Transaction().also {
             keptIfAny = it
@@ -72,7 +77,10 @@ internal class SpringTransaction private constructor(
     @Volatile
     var afterEnd: Runnable? = null
 
-    /** The leases of the `@Locked` methods in which the transaction began. Those methods may outlast its hooks. */
+    /**
+     * The leases of the `@Locked` methods inside which the transaction began. Such a method may still hold its lease
+     * while the transaction's hooks run, so a hook that waits for the same lock would deadlock.
+     */
     @Volatile
     var leasesAround: List<Lease> = emptyList()
 
@@ -81,7 +89,7 @@ internal class SpringTransaction private constructor(
      * of this thread, or if its own `@Locked` method would join the finished transaction.
      */
     fun checkAcquireInHook(lock: Lock, isJoined: Boolean) {
-        // A lease that a transaction keeps can be lent, and a wait for it has a default timeout.
+        // A lease that a transaction has kept is exempt: it can be reused, and a wait for it has a default timeout.
         if (leasesAround.any { it.isOf(lock) && it.isHeld && !it.wasKept }) {
             throw WouldDeadlockException(
                 "a @Locked method of this thread holds the lock \"${printable(lock.name)}\" until after the hooks " +
@@ -129,14 +137,17 @@ internal class SpringTransaction private constructor(
 
     private fun isReset() = holderOfHooks?.let(::isActive) == false
 
-    /** Handles the end of a transaction that was first seen in an `afterCommit` hook, where it looked like an open one. */
+    /**
+     * Handles the end of a transaction that was first seen in an `afterCommit` hook, where it looked like an open one.
+     * The hook's writes commit only when Spring resets the JDBC connection, so the locks are kept until then.
+     */
     private fun closeAtReset() {
         holderOfHooks = finishedConnection() ?: return close(isCommitted = true)
         keptIfAny?.endWhenCommitted(::isReset)
     }
 
     private fun isJoinedBy(other: Any?): Boolean =
-        // Two managers of one DataSource share their transactions, so the resource decides.
+        // Compare connections, not managers, where possible: two managers of one DataSource share their transactions.
         if (resource == null) isCurrent && !isOver && other === manager else resource === boundResource(other)
 
     /**
@@ -167,7 +178,8 @@ internal class SpringTransaction private constructor(
         override fun savepointRollback(savepoint: Any) = rollBackTo(savepoint)
 
         override fun beforeCompletion() {
-            // A container's transaction may complete long after Spring has left it.
+            // Stop following a container's JTA transaction on this thread now, as it may complete long after Spring has
+            // left it.
             if (mayBeOfContainer) stack.remove(this@SpringTransaction)
         }
 
@@ -181,15 +193,15 @@ internal class SpringTransaction private constructor(
             val isCommitted = outcome == TransactionSynchronization.STATUS_COMMITTED
             val hasMissedAfterCommit = isCommitted && !isOver && !isReported && !mayBeOfContainer
             if (hasMissedAfterCommit || hasCommittedNothing) return closeAtReset()
-            // After a failed commit, the manager may report nothing more.
+            // An unknown outcome means a failed commit, after which the manager may never call `close`.
             val isLastReport = manager == null || outcome == TransactionSynchronization.STATUS_UNKNOWN
             if (isLastReport) close(isCommitted) else finish(isCommitted)
         }
     }
 
     /**
-     * Checks the leases before a commit that no manager reports. It has no order, so Spring runs it after the ordered
-     * hooks.
+     * Checks the leases before the commit of a transaction that the starter does not report. This hook has no order, so
+     * Spring runs it after the ordered hooks.
      */
     private inner class LastHook : TransactionSynchronization {
         override fun beforeCommit(readOnly: Boolean) = prepareCommit()
@@ -199,11 +211,14 @@ internal class SpringTransaction private constructor(
         /** Each thread's transactions, the innermost first. Spring itself shows only the innermost. */
         private val stacks = ThreadLocal.withInitial { ConcurrentLinkedDeque<SpringTransaction>() }
 
-        /** Follows a transaction that a manager reports. Without a manager, follows Spring's current one. */
+        /**
+         * Starts to follow a transaction that this manager has just begun. With a null manager, it starts to follow
+         * Spring's current transaction, unless that is known already.
+         */
         @JvmStatic
         fun begin(manager: Any?, status: TransactionStatus?) {
             val stack = stacks.get()
-            // A transaction's end goes unreported if one of the program's listeners throws.
+            // First close the transactions whose end went unreported, as when one of the program's listeners throws.
             stack.filter { it.status?.isCompleted == true }.forEach { it.close(isCommitted = false) }
             stack.filter { it.isReset() }.forEach { it.close(isCommitted = true) }
             val isCurrent = isSpringInTransaction() && stack.none { it.isCurrent }
@@ -234,7 +249,10 @@ internal class SpringTransaction private constructor(
             return listOf(SpringTransaction(null, null).also { it.isOver = true })
         }
 
-        /** As [bound], with an open transaction for the hooks' writes in place of one that is over. */
+        /**
+         * Returns the transactions in which this thread can still write: the open ones of [bound]. In a hook of a
+         * finished transaction, the list also has an object that stands for the hook's writes (see [isOfHooks]).
+         */
         fun writable(): List<SpringTransaction> {
             val (over, open) = bound().partition { it.isOver }
             val ofHooks = stacks.get().filter { known ->
@@ -255,7 +273,10 @@ internal class SpringTransaction private constructor(
             stacks.get().none { it.resource === holder && !it.isOver } && connectionOf(holder) != null
         }
 
-        /** Returns the transaction that this manager would join, which may be around another manager's. */
+        /**
+         * Returns the transaction that a `@Transactional` method of this manager would join; null if there is none. It
+         * need not be the thread's innermost one, as another manager's transaction may have begun inside it.
+         */
         @JvmStatic
         fun joinedBy(manager: Any): SpringTransaction? = stacks.get().firstOrNull { it.isJoinedBy(manager) }
 
@@ -296,12 +317,15 @@ private val hasSpring = runCatching {
     Class.forName(name, false, Lease::class.java.classLoader)
 }.isSuccess
 
-/** As [SpringTransaction.all], also without Spring. */
+/** As [SpringTransaction.all], but returns an empty list if spring-tx is not on the class path. */
 internal fun allTransactions(): List<SpringTransaction> = if (hasSpring) SpringTransaction.all() else emptyList()
 
 /** Returns the open transactions of this thread, the innermost first, also those that are suspended. */
 internal fun transactionsAround(): List<SpringTransaction> = allTransactions().filterNot { it.isOver }
 
-/** Returns the open transactions in which this thread can write. They keep what it releases. */
+/**
+ * Returns the open transactions in which this thread can write. A lease that the thread releases stays held until they
+ * end.
+ */
 internal fun joinedTransactions(): List<SpringTransaction> =
     if (hasSpring) SpringTransaction.writable() else emptyList()

@@ -1,8 +1,9 @@
 package io.github.fencelock
 
 /**
- * The transactions that are suspended during a call. They can't end before the call returns, and the call doesn't see
- * their writes, so they lend it no lease.
+ * The transactions of Spring that are suspended during a call, as by `REQUIRES_NEW`. They can't end before the call
+ * returns, so it must not wait for a lock that they keep. Nor may it reuse their leases, as it doesn't see their
+ * writes.
  */
 internal class SuspendedTransactions(suspended: List<SpringTransaction>) {
     private val keepers = suspended.mapNotNull { it.keptIfAny }

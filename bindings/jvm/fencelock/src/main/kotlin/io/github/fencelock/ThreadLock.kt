@@ -188,7 +188,7 @@ public class ThreadLock internal constructor(
         val lease = try {
             if (isInterruptible) wanted.awaitBlocking(timeout) else wanted.awaitUninterruptibly(timeout)
         } catch (timedOut: AcquireTimeoutException) {
-            // `lock` has no result by which to report a transaction's default timeout.
+            // Inside a transaction, even an endless wait gets a default timeout. `lock()` can't return false, so throw.
             if (timeout == FOREVER) throw timedOut
             return null
         }

@@ -16,8 +16,9 @@ import java.util.concurrent.locks.ReentrantLock
 import kotlin.concurrent.withLock
 
 /**
- * The leases and jobs that one database transaction keeps. The core has the rules, and [SpringTransaction] reports the
- * events. Any thread may call [end], as a JTA transaction that times out ends on another thread.
+ * The leases that stay held until one database transaction ends, and the jobs that count as done only at its commit.
+ * The core decides which leases are kept, and [SpringTransaction] reports savepoints, the commit and the rollback. Any
+ * thread may call [end], as a JTA transaction that times out ends on another thread.
  */
 internal class Transaction {
     /** Identifies the transaction in the core. */
@@ -54,13 +55,16 @@ internal class Transaction {
         jobsAtSavepoints[savepoint] = jobs.peekLast()
     }
 
-    /** Undoes the jobs that have finished since a savepoint. An unknown savepoint is older than this object. */
+    /**
+     * Undoes the jobs that have finished since a savepoint. A savepoint that was never marked is older than this
+     * object, so a rollback to it undoes all jobs.
+     */
     fun rollBackTo(savepoint: Any) {
         val survivor = jobsAtSavepoints[savepoint]
         while (jobs.peekLast() !== survivor) (jobs.pollLast() ?: return).undo()
     }
 
-    /** Throws a [LockLostException] unless the transaction may commit. It asks the servers. */
+    /** Asks the servers to confirm the kept leases before a commit. Throws a [LockLostException] if one has ended. */
     fun check() = uninterruptibly { callUniffi { checkTransaction(number) } }
 
     /** Marks the jobs as done after a commit, and releases the leases. A second call only awaits the first. */
@@ -68,15 +72,19 @@ internal class Transaction {
         if (!unended.remove(this)) return
         jobs.forEach { if (isCommitted) loggingFailure("record a job as done", it::commit) else it.undo() }
         val free = endTransaction(number).mapNotNull(leases::get).filter { it.handle != 0L }
-        // Each client gets a set of its own, as one that is closed reports no events.
+        // Release each client's leases separately. A `Leases` gets its result from the client of its first lease, which
+        // would report nothing if it is closed.
         for (set in free.groupBy(Lease::events).values) {
-            // A single release is faster on the thread's own connection.
+            // A single lease is released by itself, which is faster as it can use the thread's own connection.
             loggingFailure("release a lock") { set.singleOrNull()?.releaseNow() ?: Leases(set).releaseNow() }
         }
         postponed.forEach { loggingFailure("finish a postponed call", it) }
     }
 
-    /** Calls [end] on a background thread as soon as a commit that nobody reports has happened. */
+    /**
+     * Polls `isCommitted` on a background thread, and calls [end] once it is true. This is for a commit that Spring
+     * does not report: that of the writes in a finished transaction's hooks.
+     */
     fun endWhenCommitted(isCommitted: () -> Boolean) {
         if (this !in unended) return
         CompletableFuture.delayedExecutor(COMMIT_POLL_MS, MILLISECONDS, callbackPool).execute {
@@ -114,7 +122,10 @@ internal class Transaction {
     }
 }
 
-/** A run of a job that has returned. It is marked as done once this many transactions have committed. */
+/**
+ * A run of a `once` or `every` job that has returned. `transactions` counts the transactions in which it ran. The job
+ * is marked as done once all of them have committed.
+ */
 internal class FinishedJob(private val lease: Lease, transactions: Int) {
     private val uncommitted = AtomicInteger(transactions)
 

@@ -21,7 +21,10 @@ internal fun beginInTransactions(
     return TransactionAcquire(joined, locks, timeout)
 }
 
-/** An acquire of these locks inside transactions. The `joined` ones lend it their kept leases. */
+/**
+ * An acquire of these locks inside transactions. If a `joined` transaction still keeps a lease of one of the locks from
+ * an earlier release, it *lends* that lease: the acquire returns it again, without a request to the server.
+ */
 internal class TransactionAcquire(joined: List<SpringTransaction>, locks: List<Lock>, givenTimeout: Long) {
     private val keepers = joined.mapNotNull { it.keptIfAny }
     private val numbers = keepers.map { it.number }
@@ -51,7 +54,10 @@ internal class TransactionAcquire(joined: List<SpringTransaction>, locks: List<L
         throw explain(failure)
     }
 
-    /** Adds the kept locks and the remedies to the timeout of a wait, and returns any other failure unchanged. */
+    /**
+     * Returns an [AcquireTimeoutException] with a longer message, which names the locks that the transactions keep and
+     * says what to do. Any other failure, and that of a single attempt, is returned unchanged.
+     */
     fun explain(failure: Throwable): Throwable {
         if (failure !is AcquireTimeoutException || timeout == 0L || timeout == TRY) return failure
         return AcquireTimeoutException(failure.message + transactionTimeoutNote(numbers)).also {

@@ -148,9 +148,11 @@ internal class RedisServer(
     fun url(options: ClientOptions): String {
         val hasPassword = login.password != null || login.provider != null || sentinels?.login?.password != null
         val parameters = listOfNotNull(
-            // With RESP3, the clients log in by HELLO, which a server without a password accepts.
+            // Let fencelock, too, accept a server that needs no password. The Java clients do with RESP3, where they
+            // log in by HELLO.
             "_optional_password".takeIf { hasPassword },
-            // A name that the program gives to fencelock is meant to be checked.
+            // Skip the check of the host name as the Redis client does, unless the program has given fencelock a
+            // `tlsServerName` to check.
             "tls_check_hostname=false".takeIf { tls?.checksName == false && options.settings.tlsServerName == null },
         )
         return parameters.fold(address()) { url, parameter -> url + (if ('?' in url) "&" else "?") + parameter }

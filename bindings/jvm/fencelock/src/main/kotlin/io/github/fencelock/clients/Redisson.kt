@@ -22,7 +22,7 @@ internal fun redissonServer(redis: Any, withPrefix: Boolean = true): RedisServer
     val parts = addresses.map { ADDRESS.matchEntire(it.toString())?.groups ?: refuse("an unknown kind of address") }
     val first = parts.firstOrNull() ?: refuse("a client without an address")
     val places = parts.map { it["place"]?.value.orEmpty() }
-    // A password with a slash would be taken for the host, which errors show.
+    // A slash in a password makes the rest of it parse as part of the address, which error messages would show.
     if (places.any { '@' in it }) refuse("an address with a slash in its login", "write the slash as %2F")
     val hasPrefix = withPrefix && !settings.hasDefault("getNameMapper")
     places.forEach { checkHasNoOwnParameters(it, "Redisson's address", hasPrefix, "call Fencelock.connect(url)") }
@@ -61,7 +61,7 @@ private fun loginOf(text: String): Login {
     val parts = try {
         text.split(":", limit = 2).map { URLDecoder.decode(it, Charsets.UTF_8) }
     } catch (_: IllegalArgumentException) {
-        // The exception's message shows a part of the password.
+        // Don't pass the decoder's exception on, as its message shows a part of the password.
         refuse("an address with a stray % in its login", "write it as %25")
     }
     return if (parts.size == 1) Login(null, parts[0]) else Login(parts[0], parts[1])

@@ -72,7 +72,7 @@ private fun providedLogin(factory: Any, config: Any, hasSentinels: Boolean): Log
     // The default method returns the Sentinels' login from the configuration.
     val isOverridden = providers.javaClass.methods.any { it.name == SENTINEL_PROVIDER && !it.isDefault }
     if (hasSentinels && isOverridden) refuseSentinelProvider()
-    // A provider of tokens may read the configured user, even without a password.
+    // `loginOf` drops a user without a password. Keep it here, as a provider of tokens may read that user.
     val configured = Login(config.call("getUsername") as String?, loginOf(config, "get").password)
     return Login(null, null, springCredentials(providers, config, configured))
 }

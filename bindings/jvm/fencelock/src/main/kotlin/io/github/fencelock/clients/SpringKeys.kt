@@ -7,7 +7,10 @@ import org.springframework.data.redis.core.RedisCallback
 import org.springframework.data.redis.core.RedisTemplate
 import org.springframework.data.redis.core.StringRedisTemplate
 
-/** Sets a probe's key. It expires after a minute, in case fencelock does not find it. */
+/**
+ * Sets a probe: a key that fencelock must then find and delete, to show that both clients see the same keys. It expires
+ * after a minute, in case fencelock does not find it.
+ */
 private const val WRITE = "return redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', 60000) and 1 or 0"
 
 /** How Redis begins its reply to a command that this user may never run. Spring has no exception class for that. */
@@ -15,7 +18,10 @@ private val FORBIDDEN = Regex("^(NOPERM|ERR unknown command|ERR The user executi
 
 private val PLACE_GETTERS = listOf("getHostName", "getPort", "getDatabase")
 
-/** Writes keys as the replaced libraries do, by a `RedisConnectionFactory` or a `RedisTemplate`. */
+/**
+ * Writes keys through a `RedisConnectionFactory` or a `RedisTemplate`, as the lock libraries do that fencelock's
+ * drop-ins replace. `KeyCheck` then tests whether fencelock sees those keys.
+ */
 internal class SpringKeys(redis: Any) {
     private val template = redis as? RedisTemplate<*, *> ?: StringRedisTemplate(redis as RedisConnectionFactory)
 

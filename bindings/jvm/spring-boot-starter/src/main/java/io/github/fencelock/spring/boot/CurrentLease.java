@@ -18,7 +18,10 @@ public final class CurrentLease {
    */
   record Grant(Client client, Lease lease, boolean protectsRows, List<SpringTransaction> suspended) {}
 
-  /** A running call of a locked method. {@code outer} is the call around it. It and {@code own} may be null. */
+  /**
+   * A running call of a locked method. {@code own} is the transaction that the method itself may begin, and
+   * {@code outer} is the locked call around this one. Either may be null.
+   */
   private record Call(Grant grant, OwnTransaction own, Call outer) {
     Lease lease() {
       return grant.lease();

@@ -34,7 +34,7 @@ final class JoinedTransactions {
 
   private JoinedTransactions() {}
 
-  /** Returns the transactions that keep the lock of a call. */
+  /** Returns the open transactions that a call joins. They keep its lock held after it returns, until they end. */
   static List<SpringTransaction> open(MethodInvocation call, Advisor lockAdvisor) {
     return all(call, lockAdvisor).stream().filter(joined -> !joined.isOver()).toList();
   }
@@ -76,7 +76,8 @@ final class JoinedTransactions {
         TransactionAttribute attribute = attributeOf(interceptor, call, type);
         if (attribute != null && !isJoining(attribute)) {
           managerOf(interceptor, attribute, type).map(SpringTransaction::joinedBy).ifPresent(joined::remove);
-          // A finished transaction whose manager is unknown counts as the one that the method leaves.
+          // The method does not join its caller's transaction. A finished transaction whose manager is unknown is
+          // assumed to be that one.
           joined.removeIf(finished -> finished.isOver() && !finished.isReported());
         }
       }

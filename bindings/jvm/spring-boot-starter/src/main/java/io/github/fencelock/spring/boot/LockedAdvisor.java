@@ -88,7 +88,7 @@ final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
     // A future's work may outlast the method's transaction, so the end of that transaction must not release the lock.
     OwnTransaction own = HAS_TRANSACTIONS && !method.returnsAsyncFuture ? JoinedTransactions.own(call, this) : null;
     Lease lease = method.acquire(client(), name, HAS_TRANSACTIONS ? JoinedTransactions.all(call, this) : List.of());
-    // A method that throws may have written too, and its caller may still commit.
+    // Release in the same way if the method throws: it may have written, and its caller may still commit that.
     try (AutoCloseable release = () -> release(lease, call, own)) {
       return proceed(call, method, new Grant(client(), lease, method.untilCommit, suspended), own);
     }

@@ -33,7 +33,9 @@ final class NameValues {
     this.refuse = refuse;
   }
 
-  /** Checks a value that is a whole part of a name. */
+  /**
+   * Checks a value that is inserted into a lock's name by itself. Such a value must not be a collection or an array.
+   */
   void checkPart(Object value) {
     if (value instanceof Collection || value.getClass().isArray()) {
       refuse(value, "several items, but would get one lock that excludes none of theirs; call client.lockAll(names), "

@@ -6,7 +6,10 @@ import java.util.List;
 import org.springframework.transaction.TransactionManager;
 import org.springframework.transaction.interceptor.TransactionAspectSupport;
 
-/** Releases the lease of a {@link Locked} method when its own transaction ends, before that transaction's hooks. */
+/**
+ * Releases the lease of a {@link Locked} method when the transaction ends that the method's own {@code @Transactional}
+ * has begun. The release comes before that transaction's hooks.
+ */
 final class OwnTransaction {
   private final TransactionManager manager;
   private final List<SpringTransaction> joined;
@@ -21,7 +24,10 @@ final class OwnTransaction {
     this.joined = joined;
   }
 
-  /** Notes a transaction that has begun during the call. One that the method's body begins is not its own. */
+  /**
+   * Notes a transaction that has begun during the call, and releases the lease at its end if it is the method's own. A
+   * transaction that begins later, in the method's body, is ignored.
+   */
   void noteBegin(TransactionManager beginner, SpringTransaction begun) {
     if (!hasBegun && beginner == manager && Interceptions.innermost() == callersInterception) {
       hasBegun = true;

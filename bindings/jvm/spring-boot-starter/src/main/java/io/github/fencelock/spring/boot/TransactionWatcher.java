@@ -39,7 +39,7 @@ final class TransactionWatcher implements BeanPostProcessor, PriorityOrdered {
         && withoutProxy(candidate) instanceof ConfigurableTransactionManager manager) {
       // The list is copied, as the program may have set an immutable one.
       List<TransactionExecutionListener> listeners = new ArrayList<>(manager.getTransactionExecutionListeners());
-      // Several beans may lead to one manager.
+      // Remove an earlier listener first, as several beans may lead to one manager.
       listeners.remove(new Listener(manager));
       listeners.add(new Listener(manager));
       manager.setTransactionExecutionListeners(listeners);
