@@ -23,8 +23,8 @@ static MAIN_ENDED: AtomicU64 = AtomicU64::new(0);
 
 /// How often a wait is checked after the main thread has ended.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// The least time between a thread's checks for an exception, each of which takes the GIL. The
-/// engine polls every 50 ms, so this makes it every second poll.
+/// The least time between a waiting thread's checks for a pending exception, each of which takes
+/// the GIL. The engine polls every 50 ms, so every second poll checks.
 const EXCEPTION_INTERVAL: Duration = Duration::from_millis(75);
 
 /// A Python function that does nothing. Python raises an exception that another thread has set
@@ -38,7 +38,8 @@ thread_local! {
     static IN_SIGNAL_HANDLER: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Compiles [`EMPTY_FUNCTION`]. The import does so, as a fork could interrupt a later first use.
+/// Compiles [`EMPTY_FUNCTION`]. This runs at the module's import: at a later first use, a fork by
+/// another thread could leave the child with a half-initialised cell.
 pub(crate) fn prepare_waits(py: Python<'_>) -> PyResult<()> {
     let compile = || py.eval(c"lambda: None", Some(&PyDict::new(py)), None).map(Bound::unbind);
     EMPTY_FUNCTION.get_or_try_init(py, compile).map(drop)

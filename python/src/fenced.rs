@@ -31,7 +31,9 @@ pub(crate) fn fenced_call<'py>(
     build_call(mark, commands, |mark, commands| fenced::script_call(&name, fence, mark, commands))
 }
 
-/// Encodes the mark and the commands for `build`, and returns the words of its call.
+/// Encodes the mark key and the commands, and lets `build` make the fenced script's call from them.
+/// Returns the words that follow the script in `EVALSHA`: the key count, the keys and the
+/// arguments.
 pub(crate) fn build_call<'py>(
     mark: Option<&Bound<'py, PyAny>>,
     commands: &Bound<'py, PyTuple>,

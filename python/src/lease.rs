@@ -266,7 +266,8 @@ pub(crate) fn run_release(
     released.map(|()| None)
 }
 
-/// Collecting a caller's lease does not release it. It stays held, and a warning names it.
+/// Garbage-collecting a lease that has reached the program does not release it, as the work under
+/// it may go on. It stays held, and a `ResourceWarning` names its lock.
 impl Drop for Lease {
     fn drop(&mut self) {
         if self.has_reached_caller() && self.inner.is_held() {

@@ -70,8 +70,9 @@ impl LeaseSet {
         }
     }
 
-    /// Starts the release at the end of a scope. If that needs no response, it returns true or fails.
-    /// Otherwise it sends the outcome to `port`, within `limit` seconds if that is given.
+    /// Starts the release at the end of a `with`. If no server's response is needed, it returns
+    /// true or raises at once. Otherwise it returns false, and sends the outcome to `port`, within
+    /// `limit` seconds if that is given.
     #[pyo3(signature = (port, number, limit=None, /))]
     fn begin_leave(
         &self,
@@ -87,7 +88,8 @@ impl LeaseSet {
         else {
             return Ok(false);
         };
-        // The caller awaits nothing, so it schedules no flush.
+        // The Python caller will not await this release, so it won't schedule a flush of the loop's
+        // queued requests. Send them now.
         if event_loop.take_unsent() {
             event_loop.flush();
         }
@@ -99,13 +101,17 @@ impl LeaseSet {
         self.inner.give_back(None);
     }
 
-    /// Reports to a new `watch`, and pushes an event with this number whenever that has news.
+    /// Records this set's losses in `watch`, which must be unused. Pushes `Event::Lost(id)` for
+    /// Python's event thread when [`LossWatch::take`] has something new to return: a loss, or the
+    /// end of the reports.
     #[pyo3(signature = (id, watch, /))]
     fn watch(&self, id: u64, watch: &LossWatch) {
         watch.start(&self.inner, move || queue().push(Event::Lost(id)));
     }
 
-    /// Reports to a new `watch`, and sends an outcome to `port` whenever that has news.
+    /// Records this set's losses in `watch`, which must be unused. Sends an outcome with this
+    /// `number` to `port` when [`LossWatch::take`] has something new to return: a loss, or the end
+    /// of the reports.
     #[pyo3(signature = (port, number, watch, /))]
     fn begin_watch(&self, port: &Port, number: u64, watch: &LossWatch) {
         let outcomes = port.outcomes.clone();
@@ -150,7 +156,8 @@ struct Reporter<F: Fn()> {
 }
 
 impl<F: Fn()> Reporter<F> {
-    /// Changes the news, and wakes Python unless it has yet to take earlier ones.
+    /// Applies `change` to the news, and wakes Python. If earlier losses are still waiting to be
+    /// taken, Python has been woken already, and is not woken again.
     fn report(&self, change: impl FnOnce(&mut News)) {
         let mut news = lock(&self.news);
         let is_first = news.lost_indexes.is_empty();
@@ -168,7 +175,8 @@ impl<F: Fn()> Drop for Reporter<F> {
     }
 }
 
-/// Collects the losses of one set until Python takes them. Collecting it ends the reports.
+/// Stores the losses of one set until Python takes them. The reports end when this object is
+/// garbage-collected.
 #[pyclass(frozen, module = "fencelock._native")]
 #[derive(Debug, Default)]
 pub(crate) struct LossWatch {

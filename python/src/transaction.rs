@@ -43,8 +43,9 @@ impl Transaction {
         Self::default()
     }
 
-    /// Takes the place of a release inside the `open` transactions. Returns whether the lease stays
-    /// held. `lend` and `end` return `object` for it.
+    /// Call this before a release inside the `open` transactions. Returns true if they keep the
+    /// lease held, so that the caller must not release it. `object` is the lease's Python object,
+    /// which `lend` and `end` return later.
     #[staticmethod]
     #[pyo3(signature = (open, native, object, /))]
     fn keep(
@@ -57,7 +58,8 @@ impl Transaction {
         Inner::keep(&inner(&open), &lease).map_err(|error| to_exception(py, &error))
     }
 
-    /// Returns a kept lease that takes the place of an acquire of this single lock.
+    /// Returns the lease of `lock` that one of the `open` transactions keeps, if there is one. The
+    /// caller then uses it instead of acquiring. `lock` must not be a set of locks.
     #[staticmethod]
     #[pyo3(signature = (open, lock, /))]
     fn lend(py: Python<'_>, open: Vec<Py<Self>>, lock: &Lock) -> PyResult<Option<Py<PyAny>>> {
@@ -65,7 +67,7 @@ impl Transaction {
         Ok(lent.map_err(|error| to_exception(py, &error))?.map(|kept| kept.object.clone_ref(py)))
     }
 
-    /// The text to append to the timeout of a wait inside the `open` transactions.
+    /// The advice to append to the error of a wait that timed out inside the `open` transactions.
     #[staticmethod]
     #[pyo3(signature = (open, /))]
     fn timeout_note(open: Vec<Py<Self>>) -> String {

@@ -32,8 +32,8 @@ import sys
 from typing import TYPE_CHECKING
 
 try:
-    # The modules below register hooks for a fork and the exit, so `-X lazy_imports=all` must not
-    # defer what they import.
+    # `_exit` and the modules that it imports register hooks for forks and for the interpreter's
+    # exit. Those must be registered now, so `-X lazy_imports=all` is turned off for these imports.
     _lazy_imports = sys.get_lazy_imports()
     sys.set_lazy_imports("normal")
     from fencelock import _native as _native  # noqa: I001 -- its error comes first

@@ -78,7 +78,8 @@ class _DecoratedJob[LockT: LockBase[Any]]:
         given = self._shown.bare.bind(*args, **kwargs).arguments
 
         def job(_lease: Lease | AsyncLease) -> object:
-            # The underscore keeps a hash tag `{lease}` from counting as an unfilled placeholder.
+            # The parameter is not named `lease`: `refuse_template` would then take a hash tag
+            # `{lease}` in the job's name for an unfilled placeholder.
             if "lease" not in self._full.parameters:
                 return self._function(*args, **kwargs)
             bound = self._full.bind_partial()

@@ -90,7 +90,8 @@ class FencedBase:
             return replies
         if status == 0 and self._lease is not None:
             self._lease.confirm()
-        # If the script refuses a set, it returns the key of the lost lock instead of replies.
+        # For a set of leases, a refusal (status 0) has the key of the lost lock in place of the
+        # replies. A negative status is the position of the command that failed.
         failure = reply[-status] if status < 0 else next(iter(replies), b"")
         if isinstance(failure, str):
             failure = failure.encode(errors="replace")
@@ -141,9 +142,9 @@ class Fenced(FencedBase):
             NotHeldError: The lease was released.
             BackendError: A command failed. The others have run, and `replies` has all replies.
             InvalidArgumentError: A command is malformed, or can't run in a script, such as `BLPOP`.
-            UnsupportedError: There is no mark, and the lock has `linger` or is not on Redis. Or one
-                script can't check the set: it has a mark, over 500 locks, or several slots or
-                servers.
+            UnsupportedError: There is no mark, and the lock has `linger` or is not on Redis. Or the
+                leases of `lock_all` can't be checked in one script: a mark is given, there are over
+                500 locks, or they are in several cluster slots or on several servers.
             Exception: The Redis client's own errors.
         """
         call, sender = self._build_call(commands), self._sender

@@ -6,7 +6,8 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-# A name such as `user:ann@example.com` has no password, so a login needs a scheme's slashes.
+# `user:password@` counts as a login only after a URL's slashes, as a lock name such as
+# `user:ann@example.com` has no password.
 _PASSWORD: Final = re.compile(
     r"""
     (?P<before> (?: :/{1,2} | // ) [^\s:/@'"]* : ) (?P<login> [^\s'"]{1,512} ) (?=@)

@@ -35,7 +35,7 @@ def is_needed(lock: LockBase[Any], limit: float | None) -> object:
     return (
         # Django or SQLAlchemy is imported, so a transaction may keep the lock.
         _kept.finders
-        # The client may still have the lock from its last holder.
+        # With `linger`, the client may still have the lock after its last holder's release.
         or lock._options.linger is not None
         # gevent or eventlet may run the caller, whose thread must then not block.
         or "greenlet" in sys.modules

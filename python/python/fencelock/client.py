@@ -632,7 +632,7 @@ class Client(ClientBase):
         grace, the call gives up once the server has confirmed no release for about 1 s. A second
         call can only shorten the grace.
 
-        Inside a database transaction, a client that has leases is closed when that ends.
+        Inside a database transaction, a client with leases is closed when the transaction ends.
 
         Args:
             grace: How many seconds running work may continue. No new lock is acquired, and leases

@@ -96,13 +96,13 @@ class LocksBase[LockT: LockBase[Any]]:
         return leases
 
     def _not_lent(self, lent: Mapping[int, LeaseBase]) -> list[LockT]:
-        """Returns the locks that are left to acquire, as no transaction has lent their leases."""
+        """Returns the locks left to acquire: those for which no transaction has lent a lease."""
         return [lock for index, lock in enumerate(self._locks) if index not in lent]
 
     def _in_order[LeaseT: LeaseBase](
         self, lent: Mapping[int, LeaseT], others: Iterable[LeaseT]
     ) -> list[LeaseT]:
-        """Merges the leases of a transaction with those of the `_not_lent` locks."""
+        """Merges the `lent` leases with the newly acquired `others`, in the order of the locks."""
         rest = iter(others)
         return [lent[index] if index in lent else next(rest) for index in range(len(self._locks))]
 
@@ -152,7 +152,7 @@ class Leases(LeasesBase[Lease]):
         self._release(is_scope_end=False)
 
     def _release_at_scope_end(self) -> None:
-        """Releases the leases at the end of their scope. Waits only for `confirm_release`."""
+        """Releases the leases at their scope's end. Waits only for those with `confirm_release`."""
         self._release(is_scope_end=True)
 
     def _release(self, *, is_scope_end: bool) -> None:
@@ -201,7 +201,7 @@ class Leases(LeasesBase[Lease]):
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Releases the leases that the block has left.
+        """Releases the leases that the block has not released itself.
 
         Raises:
             LockLostError: The block raised no exception, but a lease was lost, even if the block
@@ -211,7 +211,7 @@ class Leases(LeasesBase[Lease]):
 
 
 def _release_set(held: HeldSet, *, is_scope_end: bool) -> None:
-    """Releases a set in the engine. Under a hub, only this greenlet blocks."""
+    """Releases a set in the engine. Under gevent or eventlet, only this greenlet blocks."""
     native = held._native
     try:
         if (hub := _greenlets.current_hub()) is not None:
@@ -219,7 +219,8 @@ def _release_set(held: HeldSet, *, is_scope_end: bool) -> None:
         elif warnings := native.release(is_scope_end):
             _events.log_now(warnings)
     except ClosedError as error:
-        # The exit releases every lease itself, and an error would only print a traceback.
+        # If the interpreter's exit has closed the client, it has released every lease. Raising in
+        # this daemon thread would only print a traceback.
         if not has_cut_off(error):
             raise
 

@@ -277,11 +277,11 @@ class LockBase[LeaseT: LeaseBase](metaclass=_hints.HintedMeta):
 
     @property
     def until_commit(self) -> bool:
-        """Whether a release inside a database transaction takes effect when that ends."""
+        """Whether a release inside a database transaction is put off until the transaction ends."""
         return self._options.until_commit
 
     def _for_campaign(self) -> Self:
-        """Returns a copy of this lock whose waits get no default timeout."""
+        """Returns a copy of this lock for an election: its waits get no default timeout."""
         settings = _native.Settings([*self._options.given, ("campaign", True)])
         return self._with_native(settings.lock(self._client._native, self._name))
 
@@ -318,7 +318,7 @@ class LockBase[LeaseT: LeaseBase](metaclass=_hints.HintedMeta):
         raise NotImplementedError
 
     def _reuse_lease(self, kept: LeaseBase) -> LeaseT:
-        """Returns a transaction's lease as the result of an acquire of this lock."""
+        """Returns `kept`, a lease that a database transaction keeps, for this lock's acquire."""
         if kept._lock._client._is_async == self._client._is_async:
             lease = cast("LeaseT", kept)
             if self._on_lost is not None and self._on_lost not in kept._callbacks.values():
@@ -388,15 +388,15 @@ class LeaseBase(metaclass=_hints.HintedMeta):
     # The following attributes have class defaults instead of slots, so that a lease that never sets
     # them doesn't pay for them.
     _was_kept = False
-    """Whether a transaction has ever kept the lease."""
+    """Whether a database transaction has ever kept the lease held past the program's release."""
     _is_streamed = False
     """Whether a streaming response releases the lease, instead of the scope that is ending."""
     _job: PendingJob | None = None
-    """The last run of a job that has finished under this lease."""
+    """The last job of `once` or `every` that has finished under this lease."""
     _hold: _holds.Hold | None = None
     """With SQLAlchemy, tracks the transactions used since the last acquire; None once released."""
     _owners: _holds.Owners = frozenset()
-    """With SQLAlchemy, the transactions that may share the lease while it is kept."""
+    """With SQLAlchemy, the transactions that have worked under this kept lease and may reuse it."""
 
     def __init__(self, native: _native.Lease, lock: LockBase[Any]) -> None:
         """Not for direct use: call `Lock.acquire`."""
@@ -420,7 +420,10 @@ class LeaseBase(metaclass=_hints.HintedMeta):
         return self._native.is_held()
 
     def _leases_of(self, key: LockKey | None) -> Sequence[LeaseBase]:
-        """Returns this lease if it is of the lock `key`, or if `key` is None, as `HeldSet` does."""
+        """Returns this lease in a tuple if `key` is its lock's key or None; otherwise `()`.
+
+        `HeldSet` has the same method, so that a scope can hold either a lease or a set.
+        """
         return (self,) if key in (None, self._lock._key) else ()
 
     def _add_callback(self, callback: Callable[[Any], object]) -> int:

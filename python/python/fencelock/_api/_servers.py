@@ -17,13 +17,13 @@ from fencelock._redis._clients import (
 from fencelock._redis._parameters import refuse_parameters
 
 _server_cache: WeakKeyDictionary[object, tuple[object, Server]] = WeakKeyDictionary()
-"""Caches the summary and server of each pool or cluster, as parsing a pool's settings is slow."""
+"""The `summarize_settings` and the server of each pool or cluster, as `read_server` is slow."""
 
 _clients: WeakValueDictionary[tuple[type, Server], Any] = WeakValueDictionary()
 """The shared clients, by class and server (including login). They reconnect after a fork."""
 
 _provider_clients: WeakKeyDictionary[Server, WeakValueDictionary[type, Any]] = WeakKeyDictionary()
-"""The shared clients that use a provider, by server and class."""
+"""The shared clients that log in through a `credential_provider`, by server and class."""
 
 _permanent_clients: set[object] = set()
 """Keeps the shared clients that last as long as the process."""
@@ -56,7 +56,7 @@ def resolve(given: object, tls: TlsParts, *, has_prefix: bool = False) -> Server
 
 
 def server_of(client: object) -> Server:
-    """Returns the server of a Redis client. A pool is read again only if its summary changes."""
+    """Returns the server of a Redis client, cached until its address, database or login changes."""
     source = settings_source(client)
     summary, cached = summarize_settings(source), _server_cache.get(source)
     if cached is None or cached[0] != summary:
@@ -67,7 +67,10 @@ def server_of(client: object) -> Server:
 
 
 def _without_plain_provider(server: Server) -> Server:
-    """Drops a provider whose fixed login is also in the URL, so that pools can share a client."""
+    """Drops a credential provider that only repeats the URL's fixed login.
+
+    Pools with equal settings then have equal `Server`s, and share one client.
+    """
     is_plain = server.provider is not None and server.provider.is_plain
     return Server(server.url, server.tls) if is_plain else server
 
@@ -94,7 +97,8 @@ def shared_client[ClientT: ClientBase](
         client = clients.setdefault(key, created)
         if not is_permanent:
             is_recurring = _note_opening(client_class, server)
-            # A provider's client also ends with its pool, which owns the `Server`.
+            # With a credential provider, keep the client only while the pool lives. The pool keeps
+            # the `Server` alive, which is the weak key here.
             keeper = client if server.provider is None else WeakKeyDictionary({server: client})
             (_recurring_clients if is_recurring else _recent_clients).append(keeper)
     if is_permanent:

@@ -1,4 +1,4 @@
-"""The non-waiting methods of both `Leases` classes."""
+"""The methods that never wait, shared by `fencelock.Leases` and `fencelock.aio.Leases`."""
 
 from collections.abc import Iterable
 from typing import Self
@@ -25,7 +25,7 @@ class LeasesBase[LeaseT: LeaseBase](tuple[LeaseT, ...]):
         return self._set._native.is_held()
 
     def remaining(self) -> float:
-        """How many seconds all leases last without renewal; 0 if the set is not held."""
+        """The seconds until the first lease ends if none is renewed; 0 if the set is not held."""
         return self._set._native.remaining()
 
     def lost_reason(self) -> LossReason | None:

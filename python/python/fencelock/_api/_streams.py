@@ -30,7 +30,10 @@ returned: ContextVar[tuple[ref[_Stream], ...]] = ContextVar("fencelock_streams",
 
 
 class _Stream:
-    """Owns a lease for a response. Dropping it releases the lease, as middleware may do that."""
+    """Owns the lease of a streaming response.
+
+    Collecting this object releases the lease, as middleware may drop a response without closing it.
+    """
 
     def __init__(self, lease: LeaseBase, current: ContextVar[Any] | None) -> None:
         self.lease = lease
@@ -51,9 +54,10 @@ class _Stream:
             self.end()
 
     def make_way(self) -> None:
-        """Releases the lease for a new acquire.
+        """Releases the lease, because the stream's caller is about to acquire the same lock.
 
-        If the generator itself makes that acquire, it may continue, under its own lease.
+        If that acquire comes from the response's generator, the stream may continue under the new
+        lease. Otherwise its next chunk raises `NotHeldError`.
         """
         self._has_passed_lock_on = self._is_in_step
         self.end()
@@ -115,9 +119,10 @@ class _Stream:
 
 
 def make_way(lock: LockBase[Any]) -> None:
-    """Releases the caller's own streams' leases of this lock, as it would wait for them forever.
+    """Releases `lock` in the caller's own open streams, for which its acquire would wait forever.
 
-    A generator may take the lock itself, and Django's test client leaves a response unread.
+    This happens when a response's generator acquires the same lock, and when Django's test client
+    leaves a response unread before the next request.
     """
     keys = {one._key for one in (lock, *lock._others)}
     for stream in _open_streams():
@@ -153,7 +158,8 @@ def hold_for_response(
             chunks = stream.chunks_async if response.is_async else stream.chunks
             response.streaming_content = body = chunks(response._iterator)
             if isinstance(body, GeneratorType):
-                # Django would close the inner generator first, outside a step.
+                # Close our wrapper first. Django would start with the program's generator, whose
+                # cleanup would then run outside `_Stream._step`.
                 response._resource_closers.insert(0, body.close)
             response._resource_closers.append(stream.end)
     elif _is_instance(response, "starlette.responses", "StreamingResponse"):
@@ -162,7 +168,7 @@ def hold_for_response(
 
 
 def hold_for_result[T](function: Callable[..., object], result: T, lease: LeaseBase) -> T:
-    """Like `hold_for_response`, and also for a bare generator in a request of Flask.
+    """Like `hold_for_response`, but also handles a plain generator that a Flask view returns.
 
     Returns what the decorator returns in place of `result`.
     """
@@ -197,8 +203,8 @@ def _has_work_left(content: object) -> bool:
 
 
 def _take_over(lease: LeaseBase, current: ContextVar[Any] | None) -> _Stream:
-    # The lease must outlast both the caller's transaction and the stream. So the transaction keeps
-    # it, and lends it to the stream.
+    # The lease must outlast both the caller's database transaction and the stream. So the
+    # transaction keeps it, and lends it back for the stream. Whichever ends last releases it.
     if _kept.finders and (transactions := _kept.find_open()) and _kept.keep(lease, transactions):
         _kept.lend(transactions, lease._lock)
     end_scope(lease)

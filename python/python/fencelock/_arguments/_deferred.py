@@ -18,7 +18,7 @@ _BODY_TYPES: Final = (CoroutineType, GeneratorType, AsyncGeneratorType)
 
 
 def has_kind(function: Callable[..., object], *kinds: str) -> bool:
-    """Whether `function`, or one that it wraps, has one of these kinds of `deferred_kind`."""
+    """Whether `deferred_kind` gives one of `kinds` for `function`, or for one that it wraps."""
     found = inspect.unwrap(function, stop=lambda one: deferred_kind(one) in kinds)
     return deferred_kind(found) in kinds
 

@@ -21,7 +21,7 @@ type LockName = str | Callable[..., str]
 """A template such as `"invoice-{id}"`, or a function that takes the call's arguments."""
 
 _LEADING_TAG: Final = re.compile(r"\{[^{}]+\}:")
-"""The usual place of a hash tag, where braces are more likely a tag than a placeholder."""
+"""Matches a leading `{…}:`, where braces are more likely a hash tag than a placeholder."""
 
 _LITERAL_ADVICE: Final = "If the braces are a hash tag, give a function that returns the name"
 
@@ -55,17 +55,18 @@ def name_function(name: LockName, function: Callable[..., object]) -> Callable[.
 
 
 def job_name_function(name: LockName, signature: inspect.Signature) -> Callable[..., str]:
-    """Like `name_function`, but a field that names no argument stays, as a hash tag.
+    """Like `name_function`, but braces that name no argument stay in the name, as a hash tag.
 
     Raises:
-        InvalidArgumentError: A field resembles a parameter. The returned function raises it if no
-            field is filled, and the calls' arguments differ.
+        InvalidArgumentError: The text in such braces looks like a mistyped parameter. The returned
+            function also raises it if no argument goes into the name, and two calls have different
+            arguments. If the only braces are a leading `{tag}:`, that is just a warning.
     """
     if callable(name):
         return name
     named, parameters = _named_parameters(name), signature.parameters.values()
     unused = [one.name for one in parameters if one.name not in named]
-    # With `**kwargs`, only a call shows whether it fills a field.
+    # With `**kwargs`, any field may name a keyword, so `fill` looks for typos at each call.
     takes_keywords = any(one.kind is one.VAR_KEYWORD for one in parameters)
     if not takes_keywords:
         _refuse_typos(name, named - signature.parameters.keys(), unused)
@@ -109,7 +110,7 @@ def refuse_template(name: str, function: Callable[..., object], advice: str) -> 
 
 def _refuse_typos(name: str, tags: Collection[str], parameters: list[str]) -> None:
     for tag in sorted(tags):
-        # Few programs have such a name, so the others don't pay for this import.
+        # `{}` and `{0}` count as mistakes whenever a parameter is left that they could mean.
         is_positional = not tag or tag.isdecimal()
         candidates = [one for one in parameters if one not in ("args", "kwargs")]
         if meant := parameters if is_positional else get_close_matches(tag, candidates):

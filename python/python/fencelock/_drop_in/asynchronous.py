@@ -150,7 +150,7 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
             raise await self._failure(error) from error
 
     async def _check_serially(self, place: Place[Client], client: Client) -> None:
-        """Checks a place after the checks of other tasks.
+        """Checks that `client` sees the Redis client's keys, one task at a time.
 
         Simultaneous checks would make the pool open new connections. Those have not run the
         program's `SELECT`, so their checks would pass.
@@ -164,11 +164,14 @@ class AsyncDropIn(DropInBase[Client], LibraryLock):
             await self._run_check(self._check_place(place, client))
 
     async def _confirm_or_release(self, lease: LeaseBase, client: Client) -> None:
-        """Checks the place of a lease after a wait. If that fails, it releases the lease first."""
+        """After a wait, checks that the Redis client still uses the lease's server and database.
+
+        If the check fails, this releases the lease before it raises.
+        """
         try:
             await run_check_async(self._confirm(lease, client), run_operation)
         except Exception:
-            # The lease may have expired, and the engine retries a release that fails.
+            # Ignore a failed release: the lease may have expired, and otherwise the engine retries.
             with suppress(FencelockError):
                 await run_operation(lease._native.begin_release)
             raise

@@ -81,7 +81,7 @@ class DropInBase[ClientT: ClientBase]:
     _client_class: type[ClientT]
     _pool: object = None
     _pool_place: Place[ClientT] | None = None
-    """The place of `_pool`, which was the client's pool when this lock was created.
+    """The server and database (the *place*) of `_pool`, the client's pool at this lock's creation.
 
     None if the library's client is wrapped, or its pool had no place yet.
     """
@@ -91,7 +91,10 @@ class DropInBase[ClientT: ClientBase]:
     timeout: Any
     """The seconds after which the lock expires; None for no expiry."""
     sleep: Any
-    """The seconds between polls for a release that sends no message; 0.1 at least."""
+    """The seconds between a waiter's polls, 0.1 at least.
+
+    A waiter has to poll, as a release by the library's own `Lock` sends no message.
+    """
     blocking: Any
     """Whether `acquire` waits by default."""
     blocking_timeout: Any
@@ -141,7 +144,10 @@ class DropInBase[ClientT: ClientBase]:
             self._find_place()
 
     def _find_place(self) -> Place[ClientT]:
-        """Returns the place of the library's client, which a proxy may choose for each request."""
+        """Returns the current place (server and database) of the library's client.
+
+        Each call looks it up, as a proxy may forward to another client for each request.
+        """
         try:
             place = self._pool_place
             if place is not None and self._library_client.connection_pool is self._pool:
@@ -156,17 +162,21 @@ class DropInBase[ClientT: ClientBase]:
 
     @property
     def _client(self) -> ClientT:
-        """The given client, or the shared one for the library's current place and login."""
+        """The `client` argument, or else the shared client for the Redis client's settings."""
         return self._explicit_client or self._find_place().client
 
     def _former_client(self, token: bytes, current: ClientT) -> ClientT | None:
-        """Returns the client that took a lock, if `current` uses another store; otherwise None."""
+        """Returns the client that took this token's lock, if its store is not that of `current`.
+
+        That happens when the Redis client's settings change while the lock is held. Otherwise the
+        result is None.
+        """
         holding = self._find_holding(token)
         taker: Any = None if holding is None else holding.client
         return None if taker is None or taker._store == current._store else taker
 
     def _has_moved(self, token: object) -> bool:
-        """Whether the library's client can't reach this token's lock any more."""
+        """Whether the library's client has changed server or database since a token's acquire."""
         if self._is_fake or token is None:
             return False
         return self._former_client(self._to_bytes(token), self._client) is not None
@@ -327,7 +337,7 @@ class DropInBase[ClientT: ClientBase]:
         return None if limit == math.inf else max(limit, 0)
 
     def _poll_interval(self, sleep: Any) -> float | None:  # noqa: ANN401
-        """Returns the seconds between the library's attempts; None for a value that is no time."""
+        """Returns `sleep` (default: the lock's) in seconds; None unless it's a positive number."""
         try:
             time = float(self.sleep if sleep is None else sleep)
         except TypeError, ValueError, OverflowError:
@@ -335,9 +345,9 @@ class DropInBase[ClientT: ClientBase]:
         return min(time, _MAX_SLEEP) if time > 0 else None
 
     def _check_acquire(self, token: object) -> tuple[str, float]:
-        """Returns the key and the expiry, and rejects what an acquire can't honour.
+        """Returns the key and the expiry in seconds, and rejects what an acquire can't honour.
 
-        Tests on fakeredis get the same errors.
+        This also runs on fakeredis, so that a program's tests get the errors of a real server.
         """
         # `functools.wraps` copies `__module__`, so `__globals__` shows where the method is defined.
         home = getattr(getattr(self, "do_acquire", None), "__globals__", {}).get("__name__", "")
@@ -409,7 +419,7 @@ class DropInBase[ClientT: ClientBase]:
         )
 
     def _confirm(self, lease: LeaseBase, client: ClientT) -> Check[None]:
-        """Raises if the library's client has left the place of a lease during the wait for it."""
+        """Raises if the library's client has changed server or database during a lease's wait."""
         place = self._find_place()
         if place.client._store != client._store:
             why = "the Redis client's settings have changed during the wait"
@@ -423,7 +433,11 @@ class DropInBase[ClientT: ClientBase]:
         raise self._library_error("ConnectionError", f"lock {self.name!r}: {why}; acquire it again")
 
     def _may_be_elsewhere(self, token: bytes) -> bool:
-        """Whether a token's lock may be in a place that no acquire of this process has checked."""
+        """Whether a token's lock may have been missed because the Redis client writes elsewhere.
+
+        That is possible if this process has no record of the acquire, and has not verified that the
+        Redis client uses the server and database of its settings.
+        """
         if self._has_explicit_client or self._find_holding(token) or self._wrapped_method():
             return False
         place = self._find_place()

@@ -21,14 +21,18 @@ from fencelock._redis._probes import Check, Keys, compare_databases, compare_key
 
 
 class Place[ClientT: ClientBase]:
-    """Where the drop-ins lock for one pool, cluster or single connection.
+    """The server and database on which the drop-ins take the locks of a Redis client.
+
+    Redis clients of one class that share a pool also share a `Place`. A cluster client, or a client
+    with a dedicated connection, has its own.
 
     Attributes:
-        is_in_doubt: Whether each acquire needs a check, as the program has sent `SELECT`, or a
-            check has failed.
+        is_in_doubt: Whether each acquire must first check that the Redis client writes its keys
+            here, as the program has sent `SELECT`, or an earlier check has failed.
         check_mutex: An event loop, and the `asyncio.Lock` that lets only one of its tasks check
             this place at a time.
-        watched_callbacks: The response callbacks of the Redis client that was last seen.
+        watched_callbacks: The `response_callbacks` of the Redis client that was last seen, which
+            are already wrapped to notice a `SELECT`.
     """
 
     def __init__(self, client_class: type[ClientT], source: object, their_class: type) -> None:
@@ -58,7 +62,7 @@ class Place[ClientT: ClientBase]:
         return client
 
     def follow_settings(self, source: object) -> None:
-        """Follows a change of the address, the database or the login in the client's settings."""
+        """Switches to another shared client if the address, database or login has changed."""
         summary = summarize_settings(source)
         if summary != self._summary:
             server = _servers.server_of(source)
@@ -67,19 +71,20 @@ class Place[ClientT: ClientBase]:
             self._summary = summary
 
     def _subject(self, client: ClientT) -> object:
-        """Returns what must stay equal for a passed check to count: the store, and two methods.
+        """Returns the values that a passed check depends on. If they change, it is repeated.
 
-        A program may patch those methods of the Redis client so that they change its keys.
+        They are the store of `client`, and `set` and `execute_command` of the Redis client's class,
+        which a program may patch so that they change its keys.
         """
         kind = self._their_class
         return client._store, getattr(kind, "set", None), getattr(kind, "execute_command", None)
 
     def needs_check(self, client: ClientT) -> bool:
-        """Whether a check has to precede an acquire by `client`, which is this place's."""
+        """Whether `check` must run before the next acquire by `client`, this place's client."""
         return self.is_in_doubt or self._checked != self._subject(client)
 
     def check(self, theirs: object, client: ClientT, name: str, *, is_wrapped: bool) -> Check[bool]:
-        """Returns whether `client` may take the Redis client's locks.
+        """Returns whether `client` sees the keys that the Redis client `theirs` writes.
 
         A Redis client that can't be checked passes, unless `is_in_doubt` is set. A wrapped client
         is checked at each acquire, as the prefix that it adds may depend on the request.
@@ -104,7 +109,10 @@ class Place[ClientT: ClientBase]:
 _Places = dict[tuple[type, type], Place[Any]]
 
 _places: WeakKeyDictionary[object, _Places] = WeakKeyDictionary()
-"""The places by the owner of the connections, and then by the classes of both clients."""
+"""All places, by the owner of the connections: a pool, a cluster or a single-connection client.
+
+The inner key is the class of fencelock's client and the class of the Redis client.
+"""
 
 
 class _SelectCallback:
@@ -123,7 +131,7 @@ class _SelectCallback:
         return reply if self._original is None else self._original(reply, **options)
 
     def __deepcopy__(self, memo: object) -> _SelectCallback:
-        """Returns this object, as `deepcopy` would return the function that it replaces."""
+        """Returns this object: `deepcopy` doesn't copy a plain callback function either."""
         return self
 
 
@@ -134,7 +142,7 @@ def _note_selection(places: _Places) -> None:
 
 @functools.cache
 def _watch_select(home: Any) -> None:  # noqa: ANN401
-    """Makes the library's `select` put the places of its client and pool in doubt.
+    """Wraps `select` in the library's class `home`, so that a call sets `Place.is_in_doubt`.
 
     This wraps the class's method, as a pool doesn't know the clients that share it.
     """

@@ -156,11 +156,14 @@ class SyncDropIn(DropInBase[Client], LibraryLock):
             raise self._failure(error) from error
 
     def _confirm_or_release(self, lease: LeaseBase, client: Client) -> None:
-        """Checks the place of a lease after a wait. If that fails, it releases the lease first."""
+        """After a wait, checks that the Redis client still uses the lease's server and database.
+
+        If the check fails, this releases the lease before it raises.
+        """
         try:
             run_check(self._confirm(lease, client))
         except Exception:
-            # The lease may have expired, and the engine retries a release that fails.
+            # Ignore a failed release: the lease may have expired, and otherwise the engine retries.
             with suppress(FencelockError):
                 _greenlets.call(lease._native.release, lease._native.begin_release)
             raise

@@ -1,7 +1,7 @@
 """Attaches the hooks of Django and SQLAlchemy as soon as the program has imported them.
 
 The hooks report transactions to `_transactions`, which imports no framework. Attaching them at the
-first lock would be too late, as they would miss a write that its transaction has made before.
+first acquire would be too late: they would miss what an open transaction has already written.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _HOOKS: Final = {
     "_anyio": {"anyio.to_thread", "sqlalchemy"},
     "_executors": {"concurrent.futures.thread", "sqlalchemy"},
 }
-"""Each module whose import installs hooks, with the frameworks' modules that it waits for."""
+"""Each module of this package that installs hooks, with the modules that must be imported first."""
 
 _WATCHED: Final = frozenset[str]().union(*_HOOKS.values())
 

@@ -1,8 +1,9 @@
 """Counts a call in anyio's thread pool as a step of the task that awaits it.
 
-FastAPI runs each `def` dependency, its end and a `def` handler that way, each in another copy of
-the request's context. Without this hook, one step's lock would miss another one's session.
-Importing this module installs the hook.
+FastAPI runs the setup and the teardown of each `def` dependency, and a `def` handler, as separate
+such calls, each in its own copy of the request's context. Without this hook, a lock taken in one
+call would not know of the SQLAlchemy session used in another. Importing this module installs the
+hook.
 """
 
 # ruff: noqa: ANN401

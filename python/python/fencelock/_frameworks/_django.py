@@ -31,7 +31,8 @@ _ATTRIBUTE = "_fencelock_transaction"
 _begun: ContextVar[tuple[ref[_DjangoTransaction], ...]] = ContextVar("fencelock.django", default=())
 """The `atomic` blocks that the current context has begun.
 
-`async_to_sync` and `sync_to_async` pass it between a coroutine and the thread of its queries.
+`async_to_sync` and `sync_to_async` carry this variable between a coroutine and the thread that runs
+its queries.
 """
 
 
@@ -43,9 +44,11 @@ class _DjangoTransaction(Transaction):
         self._connection = connection
         self._generation = _native.fork_generation()
         self.thread = threading.get_ident()
-        # `on_commit` refuses these jobs, which have run outside `atomic` with autocommit off.
+        # The jobs that have run outside `atomic` with autocommit off, where Django's `on_commit`
+        # refuses to register a hook.
         self._manual_jobs: list[PendingJob] = []
-        # Django drops hooks only with the savepoints of `atomic`, not those of `savepoint_create`.
+        # All finished jobs, in order. Django drops `on_commit` hooks at the rollback of an `atomic`
+        # block, but not at a manual `savepoint_rollback`, so that one truncates this list.
         self.jobs: list[PendingJob] = []
         self.jobs_before_savepoint: dict[str, int] = {}
 
@@ -179,8 +182,8 @@ def _savepoint_rollback(method: Any, connection: Any, sid: str | None) -> None:
 
 
 def _execute(method: Any, cursor: Any, sql: object, *args: Any, **kwargs: Any) -> Any:
-    # With autocommit off, a connection is always in a transaction. So that an idle one keeps no
-    # locks, it counts only after a write.
+    # With autocommit off, a connection is always in a transaction. That transaction is recorded
+    # only at its first write, as an idle connection would otherwise keep released locks held.
     connection = cursor.db
     is_manual = not (connection.in_atomic_block and connection.commit_on_exit)
     if is_manual and not connection.autocommit and is_write(sql):
@@ -189,7 +192,7 @@ def _execute(method: Any, cursor: Any, sql: object, *args: Any, **kwargs: Any) -
 
 
 def _wrap(owner: type, name: str, hook: Callable[..., Any]) -> None:
-    """Replaces a method by `hook`, which gets the original first."""
+    """Replaces a method by `hook`, which gets the original method as its first argument."""
     method = getattr(owner, name)
     wrapper = functools.wraps(method)(lambda *args, **kwargs: hook(method, *args, **kwargs))
     setattr(owner, name, wrapper)

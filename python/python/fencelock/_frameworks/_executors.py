@@ -1,7 +1,8 @@
 """Ties each call in a `ThreadPoolExecutor` to its submitter, instead of the thread that runs it.
 
-A pool's thread serves unrelated requests in one context. So each call begins outside all
-transactions, and under the locks of its submitter. Importing this module installs the hook.
+A pool's thread serves unrelated requests in one context. So each call begins with no record of
+earlier calls' SQLAlchemy transactions, and counts as running under the locks that its submitter
+holds. Importing this module installs the hook.
 """
 
 # ruff: noqa: ANN401

@@ -1,8 +1,12 @@
 """Reports the transactions of SQLAlchemy's connections. Importing this module installs the hooks.
 
-Any read begins a transaction, so one counts only after a write. A caller is inside the transactions
-that it has used, or that its children have used under its lock. `_callers` adds those that it has
-handed to others. `_sqlalchemy_orm` reports the transactions of sessions.
+A transaction *counts* if it keeps the leases that are released inside it held until it ends. Even a
+read begins a transaction, so one counts only after a write. It *lends* a kept lease to a later
+acquire of the same lock. The lease's *owners* are the transactions that have worked under it.
+
+A caller (a thread or task) is inside the transactions that it has used, or that the tasks and
+threads it started have used under its lock. `_callers` adds those that other threads have used on
+its behalf. `_sqlalchemy_orm` reports the transactions of sessions.
 """
 
 # ruff: noqa: ANN401
@@ -47,9 +51,11 @@ class AlchemyTransaction(Transaction):
         sessions: The transactions of the sessions that have joined this connection's transaction.
         joined: The transactions of the program's own connections that this session has joined,
             which may outlast it.
-        foreign_lock: A lock under which this transaction has made a change, while another one on
-            the same database kept it. The change may rest on old data, so it must not commit.
-        changers: The callers whose first use was a change of an object, each with its pool's call.
+        foreign_lock: The name of a lock under which this transaction has made a change, while
+            another transaction on the same database kept that lock. The change may rest on old
+            data, so this transaction must not commit.
+        changers: The callers whose first use of this transaction was to change an ORM object, each
+            with the thread pool's call that it ran in, if any.
     """
 
     def __init__(self, root: Any, owner: object) -> None:
@@ -87,7 +93,11 @@ class AlchemyTransaction(Transaction):
         return [] if root is None else [root.connection.engine]
 
     def is_rival(self, owners: _holds.Owners, engines: list[Engine] | None = None) -> bool:
-        """Whether this transaction can't see what a lease's owners have written to its database."""
+        """Whether this transaction may miss the writes of `owners`, which keep a lease.
+
+        Such a *rival* is a separate transaction on the same database as an owner that has not
+        ended, or one that has read while that was so.
+        """
         if owners in self._read_beside:
             return True
         others = {one for weak in owners if _is_open(one := weak())}
@@ -102,13 +112,18 @@ class AlchemyTransaction(Transaction):
         )
 
     def note_read_beside(self, owners: _holds.Owners) -> None:
-        """Makes this transaction stay a rival after the owners' commit, as it has read old data."""
+        """Records that this transaction has read while the writes of `owners` were uncommitted.
+
+        It may have read old data, so `is_rival` stays true even after `owners` have committed.
+        """
         self._read_beside.add(owners)
 
     def note_rival_read(self, name: str) -> None:
-        """Fails the commit if the caller has shown no other sign of working in this transaction.
+        """Notes that the caller has borrowed the lock `name`, and reads in another transaction.
 
-        The caller has borrowed the lock `name`, and reads where it can't see this one's writes.
+        That read can't see this transaction's uncommitted writes. So this transaction's commit will
+        fail if the caller is only presumed to work in it: if the caller is one of `changers`, or
+        runs under one of `unproven_loans`.
         """
         holds = (hold for _, hold in self.unproven_loans.copy().values() if hold is not None)
         is_changer = (_callers.identify_caller(), _callers.pool_thread.call) in self.changers
@@ -122,7 +137,8 @@ class AlchemyTransaction(Transaction):
     def check(self, wait: Wait = _greenlets.call) -> None:
         if self.foreign_lock is not None:
             raise _foreign_lock_error(self.foreign_lock)
-        # Committing counts as a use, which proves that a borrower works in this transaction.
+        # Committing counts as a use of this transaction. So a caller that has borrowed a lease from
+        # it, and commits it, passes the check of `unproven_loans`.
         _holds.note_use(self)
         super().check(wait)
 
@@ -200,7 +216,7 @@ def _find_open() -> list[Transaction]:
 
 
 def wait(block: Callable[[], Any], begin: Callable[..., Any]) -> Any:
-    """Runs an engine operation in a hook. Under SQLAlchemy's asyncio, the event loop goes on."""
+    """Runs an engine operation in a hook, without blocking the loop of SQLAlchemy's asyncio."""
     greenlet = sys.modules.get("greenlet")
     if greenlet is None or type(greenlet.getcurrent()).__name__ != "_AsyncIoGreenlet":
         return _greenlets.call(block, begin)
@@ -238,7 +254,8 @@ def _note_begin(connection: Connection) -> None:
 def _note_statement(connection: Connection, _cursor: object, sql: str, *_details: object) -> None:
     if (transaction := transaction_of(connection)) is None:
         return
-    # A write is refused before it is sent, as it may wait forever for a row of the lock's owner.
+    # Under a lease borrowed from another transaction, refuse a write before it is sent: it could
+    # wait forever for a row that the other transaction has locked.
     for name, owners in _holds.find_loans():
         if transaction.is_rival(owners, [connection.engine]):
             if is_write(sql):
@@ -252,7 +269,8 @@ def _note_statement(connection: Connection, _cursor: object, sql: str, *_details
             raise _foreign_lock_error(one.foreign_lock)
         note_use(one)
         if not one.has_write and is_write(sql):
-            # A session that has joined the transaction of a test still counts until its commit.
+            # A test's outer transaction never keeps locks, but a session that has joined it does,
+            # until the session's own commit.
             is_joined = one is not transaction and not connection._is_autocommit_isolation()
             one.has_write = is_joined or can_count(connection)
 
@@ -312,7 +330,10 @@ def _check_unprepared_commit(connection: Connection, xid: object, is_prepared: b
 
 
 def _report_end(name: str, *, is_commit: bool) -> None:
-    """Wraps a method that ends a connection's transaction, as events come only before that end."""
+    """Wraps a method that ends a connection's transaction, to release its locks afterwards.
+
+    SQLAlchemy's `commit` and `rollback` events come too early: before the database has acted.
+    """
     method = getattr(RootTransaction, name)
 
     @functools.wraps(method)
@@ -323,7 +344,8 @@ def _report_end(name: str, *, is_commit: bool) -> None:
             has_committed = is_commit
         finally:
             transaction = by_root.pop(root, None)
-            # A session may have further connections to commit, and reports its own end.
+            # After a commit, leave a session's record open: the session may have further
+            # connections to commit, and `_sqlalchemy_orm` reports its end.
             if transaction is not None and (transaction.root() is root or not has_committed):
                 transaction.end(wait, has_committed=has_committed)
 

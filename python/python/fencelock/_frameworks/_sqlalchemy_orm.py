@@ -32,7 +32,7 @@ _THREAD: Final = "_fencelock_thread"
 
 
 class _SessionTransaction(AlchemyTransaction):
-    """The outermost transaction of a session, which also counts after a pending change."""
+    """The outermost transaction of a session. Unflushed changes count as writes, too."""
 
     def is_in_threads_session(self) -> bool:
         return getattr(self.find_owner(), _THREAD, None) is threading.current_thread()
@@ -70,7 +70,7 @@ class _SessionTransaction(AlchemyTransaction):
         root = self.root()
         savepoint = None if root is None else root.session.get_nested_transaction()
         while savepoint is not None:
-            # The savepoint itself would keep its session from being collected.
+            # Yield a weak reference, as a strong one would keep the session from being collected.
             yield ref(savepoint)
             savepoint = savepoint.parent
 
@@ -170,10 +170,10 @@ def _note_lookups() -> None:
 
 
 def _note_changes() -> None:
-    """Wraps the two methods that each pending change passes.
+    """Wraps the two methods through which every change to a session's objects passes.
 
-    `before_attach` misses the deletion of a loaded object. Events of attributes would need a
-    listener for each attribute of each model.
+    Events would not do: `before_attach` misses the deletion of a loaded object, and attribute
+    events would need a listener for each attribute of each model.
     """
     modify, attach = InstanceState._modified_event, Session._before_attach
 

@@ -1,4 +1,4 @@
-"""Tells SQL that only reads from SQL that may write, and whether a statement has failed."""
+"""Tells whether an SQL statement may write, and whether a PostgreSQL transaction has failed."""
 
 import re
 from typing import Final
@@ -23,7 +23,7 @@ def has_failed(driver_connection: object) -> bool | None:
 
 
 def is_write(sql: object) -> bool:
-    """Whether `sql` may change rows. An unknown statement may, such as `CALL`."""
+    """Whether `sql` may change rows. Unknown statements, such as `CALL`, count as writes."""
     if not isinstance(sql, str):
         return True
     if sql.startswith("SELECT") and ";" not in sql:

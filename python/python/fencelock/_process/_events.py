@@ -39,7 +39,7 @@ _has_start_failed = False
 _watched_leases: WeakValueDictionary[int, LeaseBase] = WeakValueDictionary()
 """The leases that have `on_lost` callbacks, by callback id."""
 _set_notices: dict[int, LossNotice] = {}
-"""The `on_lost` callbacks of sets, by callback id, until the engine ends their reports."""
+"""The `on_lost` callbacks of `Leases`, by callback id, until no further loss can be reported."""
 _start_hooks: list[Callable[[], None]] = []
 _exit_hooks: list[Callable[[], None]] = []
 _stop_hooks: list[Callable[[], None]] = []
@@ -113,7 +113,7 @@ def watch_lease(lease: LeaseBase, callback_id: int) -> None:
 
 
 def watch_set(notice: LossNotice, callback_id: int) -> None:
-    """Arranges for `notice` to get the events with this id."""
+    """Arranges for `notice` to deliver a set's losses at each "lost" event with this id."""
     start()
     _set_notices[callback_id] = notice
 

@@ -231,7 +231,7 @@ def _unsupported_error(what: str, advice: str = _USE_URL_ADVICE) -> InvalidArgum
 def read_server(client: Any, given: TlsParts = NO_TLS) -> Server:  # noqa: ANN401
     """Returns the server of a client, a pool or a cluster.
 
-    Options in `given` override its TLS.
+    The TLS options in `given` override those of the client.
 
     Raises:
         InvalidArgumentError: A setting can't be read, or can't be used for locks.
@@ -362,7 +362,10 @@ def _add_parameter(url: str, parameter: str) -> str:
 
 
 def _allow_unused_password(url: str, settings: Settings) -> str:
-    """Makes the engine accept a server without a password, as the libraries do with RESP3."""
+    """Marks a URL's password as optional, so that a server that requires none is accepted.
+
+    redis-py and valkey-py accept such a server with RESP3.
+    """
     has_login = settings.get("credential_provider") is not None or any(read_login(settings))
     return (
         _add_parameter(url, "_optional_password")
@@ -442,7 +445,7 @@ def _address_from(settings: Settings) -> str:
 
 
 def _format_address(host: object, port: object) -> str:
-    # For None, the system's resolver returns this machine's addresses.
+    # The libraries pass a host of None to the system's resolver, which takes it for this machine.
     host = "localhost" if host is None else host
     # The host is not shown, as it may be a URL or a connection string with a password.
     if not isinstance(host, str) or not host or any(sign in host for sign in ",/?#@=; "):

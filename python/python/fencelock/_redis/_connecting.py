@@ -134,7 +134,7 @@ class LazyCheck:
 
 
 def check_pool_once(given: object) -> None:
-    """Like `check_open_client`, but once for each pool, as a caller may run for each request."""
+    """Like `check_open_client`, but once per pool, as a program may make a lock per request."""
     if library_of(given) and (pool := source_of(given)) not in _checked_pools:
         check_open_client(given)
         if open_connections(pool):

@@ -1,8 +1,9 @@
 """Finds out whether a client of fencelock sees the keys that a Redis client writes.
 
-Each check is a generator of the steps that it waits for, so that threads and tasks share its code.
-`run_check` and `run_check_async` perform the steps on the caller's thread or task. So a call of the
-Redis client waits and fails as the program's own calls do.
+Each check is a generator that yields its I/O as steps (`Call` or `Search`), so that blocking and
+asynchronous callers share its code. `run_check` and `run_check_async` perform the steps on the
+caller's thread or task. So a call of the Redis client waits and fails as the program's own calls
+do.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ class Call(NamedTuple):
 
 
 class Search(NamedTuple):
-    """The step in which the engine deletes a probe. Its result is None if there was none."""
+    """The step in which the engine deletes a probe key. Its result is None if it finds no key."""
 
     client: ClientBase
     key: str
@@ -99,7 +100,8 @@ def compare_keys(theirs: object, ours: ClientBase, name: str, prefix: str = "") 
     Raises:
         Exception: The error of either client, unless it is about an ACL.
     """
-    # An ACL that allows only the lock's exact name must still allow its helper keys, `{name}…`.
+    # If an ACL refuses the key `name:…`, try `{name}:…`. Even an ACL for this one lock must allow
+    # that form, as fencelock's helper keys have it.
     for beside in (name[:120], f"{{{name[:120]}}}"):
         token = os.urandom(8).hex()
         search = Search(ours, f"{beside}:fl:probe:{token}", token.encode())
@@ -121,7 +123,8 @@ def _probe(theirs: object, key: str, search: Search) -> Check[Keys]:
         return Keys.UNWRITABLE
     if (yield search) is not None:
         return Keys.SAME
-    # A second write fails if the key exists. A stub, or a server that has lost the key, accepts it.
+    # The engine has not found the key, so repeat the `SET NX`. If that is refused, the key exists
+    # where the engine can't see it. If not, the client is a stub, or the server lost the key.
     if (yield write) is not None:
         return Keys.UNPROVEN
     with suppress(Exception):

@@ -15,14 +15,15 @@ if TYPE_CHECKING:
 
 
 class HeldSet:
-    """The state of a `Leases`, which as a tuple can't be the target of a weak reference.
+    """The state of a `Leases`. It is a separate object, as a tuple allows no weak references.
 
     Attributes:
         leases: The leases, in the order of the indexes that the engine reports.
-        by_lock: The leases of each lock, once the set has a scope.
-        callbacks: The `on_lost` callbacks. They live here, as they may refer to the leases.
+        by_lock: The leases of each lock. It is filled when a `with` enters the set.
+        callbacks: The `on_lost` callbacks. They may refer to the leases, so storing them in a
+            `LossNotice` would keep the set from being collected.
         has_ended: Whether the release of the whole set has begun.
-        was_kept: Whether the set's release has left some leases to a transaction, which keeps them.
+        was_kept: Whether a database transaction has kept some of the leases past the set's release.
     """
 
     __slots__ = (
@@ -62,7 +63,8 @@ class HeldSet:
     def keep_lost_until_notified(self) -> None:
         """Keeps the lost leases alive until their own callbacks have run."""
         for index in self._native.lost_indexes():
-            # A loss that only the release has found causes no callback.
+            # `lost_reason` is None for a loss that only the release has found. No callback runs for
+            # such a loss, so its lease need not stay alive.
             if self.leases[index].lost_reason() is not None:
                 self.leases[index]._keep_until_notified()
 
@@ -70,12 +72,13 @@ class HeldSet:
 class LossNotice:
     """Passes each loss of a set to one `on_lost` callback.
 
-    The event thread or an event loop keeps this object, which must not keep the set alive: a
-    discarded set would never be reported.
+    The event thread or an event loop keeps this object, so it refers to the set weakly. Otherwise a
+    set that the program has discarded would never be collected, nor cause its `ResourceWarning`.
 
     Attributes:
         watch: Collects the losses.
-        kept_set: The set, once its release has begun.
+        kept_set: A strong reference to the set, from the start of its release until the last
+            callback has run.
     """
 
     __slots__ = ("_set", "kept_set", "watch")

@@ -1,7 +1,8 @@
-"""Runs the garbage collector while a transaction keeps locks for long.
+"""Runs the garbage collector while a database transaction has kept locks for a long time.
 
-An abandoned session or connection frees its locks when it is collected. It is part of a reference
-cycle, which an idle process would never collect, while its leases are renewed.
+A session or connection that the program has abandoned frees its locks when it is collected. But it
+is part of a reference cycle, which an idle process would never collect, so its leases would be
+renewed forever.
 """
 
 import gc
@@ -12,7 +13,7 @@ from fencelock import _native
 from fencelock._process import _greenlets
 
 LOOK_INTERVAL: Final = 5.0
-"""The seconds between two looks at the transactions that keep locks."""
+"""The seconds between two scans (*looks*) of the transactions that keep locks."""
 
 _looks: dict[int, list[int]] = {}
 """For the id of each transaction that keeps locks, how many looks have found it."""

@@ -1,8 +1,9 @@
 """Finds the tasks of asyncio that are suspended until a task ends.
 
-This relation exists as the callbacks that asyncio adds to a future. asyncio's call graph differs:
-there, a `TaskGroup`'s parent awaits the group's tasks while it still runs. An unknown kind of wait
-finds no task, so the caller waits for its lock.
+This module follows the done callbacks that asyncio adds to a future. asyncio's own call graph would
+not do: there, a `TaskGroup`'s parent counts as awaiting the group's tasks even while it still runs.
+For an unknown kind of wait, no task is found. An acquire then can't borrow the lease that a
+transaction keeps, and waits for the lock as usual.
 """
 
 # ruff: noqa: ANN401

@@ -19,12 +19,15 @@ if TYPE_CHECKING:
     from fencelock._transactions._kept import Transaction
 
 type Identity = tuple[int, object, ref[Any] | None]
-"""The process, the thread and the task. Greenlets need no id, as each begins with a new context."""
+"""A caller's fork generation, thread and task.
+
+Greenlets need no id, as each begins with a new context.
+"""
 
 _substitution: ContextVar[tuple[Identity, Identity] | None] = ContextVar(
     "fencelock.substitution", default=None
 )
-"""A worker thread, and the task that it acts for."""
+"""The identity of a worker thread, and that of the task which `act_for` makes it count as."""
 
 
 def identify_caller() -> Identity:
@@ -65,7 +68,7 @@ class Caller:
         self.created: WeakKeyDictionary[Transaction, None] = WeakKeyDictionary()
 
     def done(self) -> bool:
-        """Returns False, like a running task: this record ends with its thread's context."""
+        """Always False, as for a running task: this record is dropped when its context ends."""
         return False
 
 
@@ -86,7 +89,7 @@ class PoolCall:
         self.used: WeakKeyDictionary[Transaction, None] = WeakKeyDictionary()
 
     def done(self) -> bool:
-        """Whether the call has ended. The name is that of a task's method."""
+        """Whether the call has ended. It is named like `asyncio.Task.done`, to stand in for it."""
         return not self.given
 
     def end(self) -> None:
@@ -112,15 +115,15 @@ It is no context variable, as `asyncio.to_thread` runs its function in another c
 """
 
 latest: ContextVar[Caller | None] = ContextVar("fencelock.caller", default=None)
-"""The record of the caller, or else that of a caller whose context it has inherited."""
+"""The `Caller` last registered in this context. It may be that of a parent task or thread."""
 
 used_in_context: ContextVar[tuple[tuple[object, ref[Transaction]], ...]] = ContextVar(
     "fencelock.sqlalchemy", default=()
 )
 """The transactions that the current context has used, each with its caller.
 
-The context tells apart the requests that a pool's thread serves. The caller tells a task or thread
-from the one whose context it has inherited.
+Both are needed. The context separates the requests that one thread of a pool serves. The caller
+separates a task or thread from its parent, whose context it has inherited.
 """
 
 
@@ -144,7 +147,11 @@ def register() -> Caller:
 
 
 def note_use(transaction: Transaction) -> None:
-    """Notes a thread's use of a transaction, for the session's creator and for the submitter."""
+    """Records that this thread has used a transaction, for the callers that it works for.
+
+    Those are the creator of the session, and the submitter of the running `PoolCall`. A task's use
+    is not recorded.
+    """
     if identify_caller()[2] is not None:
         return
     if (call := pool_thread.call) is not None:
@@ -154,9 +161,11 @@ def note_use(transaction: Transaction) -> None:
 
 
 def find_inherited() -> list[Transaction]:
-    """Returns the open transactions of this context's last user and last creator of a session.
+    """Returns the open transactions that the current context knows of, also by inheritance.
 
-    Each of the two is the caller, or the nearest one whose context the caller has inherited.
+    They are those used by the last caller that has used any in this context, and those of the
+    sessions and connections created by `latest`. Either may be the current caller, or a parent
+    whose context it has inherited.
     """
     used, creator = used_in_context.get(), latest.get()
     found = [one for user, weak in used if user == used[-1][0] and (one := weak())]

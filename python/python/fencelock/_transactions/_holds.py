@@ -1,8 +1,12 @@
 """Finds the transactions of SQLAlchemy that are used between an acquire and its release.
 
-A session may be used in a task or thread that the holder starts, as by `asyncio.gather`. Such a
-child inherits a copy of the holder's context, so it reports to an object that both copies share.
-A task that is still running at the release was not awaited, and has its transactions to itself.
+A session may be used in a *child*: a task or thread that the lock's holder starts, as by
+`asyncio.gather`. A child inherits a copy of the holder's context, so it reports its uses to a
+`_Holder` that both copies share. A task that is still running at the release was not awaited, so
+its transactions don't keep the lease.
+
+A lease is *kept* if a transaction holds it past its release, and *lent* if that transaction returns
+it from a later acquire.
 """
 
 from __future__ import annotations
@@ -36,14 +40,18 @@ _clock: Final = count(1)
 
 
 class _Holder:
-    """A thread or task with leases. Its acquires are numbered, so that SQL needs no scan of leases.
+    """A thread or task that holds leases.
+
+    Its acquires are numbered. An SQL statement then records one number for each holder, instead of
+    updating each lease.
 
     Attributes:
         used: For each transaction, the number of the latest acquire under which it was used. A
             child counts as under the acquires that came before its start.
-        tasks: For each transaction, the child tasks of asyncio that have used it, and the pool's
-            call that has created its session.
-        loans: The names of the lent leases that are in use, by their owners and their numbers.
+        tasks: For each transaction, the children that must have ended before its use counts:
+            asyncio tasks that have used it, and a thread pool's call that has created its session.
+        loans: The lock names of the lent leases that this holder is using, by the lease's owners
+            and then by the number of the acquire.
     """
 
     def __init__(self, caller: Identity) -> None:
@@ -57,7 +65,10 @@ class _Holder:
 holders: ContextVar[tuple[tuple[ref[_Holder], int], ...]] = ContextVar(
     "fencelock.holders", default=()
 )
-"""The holders around the current context, each with the number of its last acquire in it."""
+"""The holders under whose locks the current context runs: the caller, and its parents.
+
+Each comes with the number of its last acquire that this context has seen.
+"""
 
 
 def _find_holders() -> list[tuple[_Holder, int]]:
@@ -69,7 +80,10 @@ type Request = tuple[_Holder, int]
 
 
 def begin_request() -> Request:
-    """Numbers an acquire of the caller, to which it and its later children report their uses."""
+    """Numbers a new acquire of the caller, and records that number in the current context.
+
+    From now on, the caller and the children that it starts report their transactions under it.
+    """
     caller, around = identify_caller(), _find_holders()
     holder = next((one for one, _ in around if one.caller == caller), None) or _Holder(caller)
     holder.acquires += 1
@@ -87,7 +101,7 @@ class Hold:
 
     Attributes:
         owners: The transactions that have worked under the lease before, if it is lent.
-        call: The pool's call that has acquired the lease, if one has.
+        call: The thread pool's call that has acquired the lease, if one has.
         lender: The transaction that has lent the lease although the holder had not used it yet.
     """
 
@@ -108,7 +122,7 @@ class Hold:
             self._holder.loans.setdefault(self.owners, {})[self._number] = self._name
 
     def pass_to(self, request: Request) -> None:
-        """Gives the hold to the caller of `acquire`, if another task has run that coroutine."""
+        """Moves the hold to the task that called `acquire`, if another task ran the coroutine."""
         if request[0] is not self._holder:
             self.end()
             self._attach(request)
@@ -117,8 +131,9 @@ class Hold:
     def find_used_by_successor(self) -> list[Transaction]:
         """Returns the transactions that were used under a lease whose acquirer has ended.
 
-        That task or pool's call has passed the lease on, to a caller that doesn't report to this
-        hold. The release runs in that caller's context, or in a copy of it.
+        The task or thread pool's call that acquired the lease has handed it to another caller,
+        whose uses this hold has not recorded. The release runs in that caller's context, or in a
+        copy of it, so the transactions are looked up there.
         """
         if not self._has_acquirer_ended():
             return []
@@ -149,7 +164,7 @@ class Hold:
         return self._holder.used.get(transaction, 0) >= self._number
 
     def end(self) -> None:
-        """Notes the release."""
+        """Ends the hold at the lease's release, so that `find_loans` no longer yields it."""
         if (names := self._holder.loans.get(self.owners)) is not None:
             names.pop(self._number, None)
             if not names:
@@ -172,7 +187,10 @@ def note_use(transaction: Transaction) -> None:
 
 
 def find_loans() -> Iterator[tuple[str, Owners]]:
-    """Yields the name and the owners of lent leases around the caller, once for equal owners."""
+    """Yields the lock name and the owners of the lent leases under which the caller runs.
+
+    Of one holder's leases with the same owners, only the first is yielded.
+    """
     for holder, number in _find_holders():
         for owners, names in holder.loans.copy().items():
             try:

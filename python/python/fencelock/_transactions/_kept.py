@@ -1,4 +1,6 @@
-"""Keeps released leases for transactions, and lends them. The engine's `Transaction` decides.
+"""Keeps a released lease held until the caller's database transaction ends.
+
+The rules are in the engine's `Transaction`. This module finds the transactions to apply them to.
 
 Each hook in `_frameworks` adds a function to `finders`, and calls `Transaction.check` before a
 commit and `Transaction.end` after a commit or rollback. Locks call the functions of this module,
@@ -41,7 +43,7 @@ finders: list[Callable[[], Iterable[Transaction]]] = []
 
 
 class PendingJob:
-    """A finished job, which is done once each transaction around it has committed."""
+    """A finished job of `once` or `every`, to be marked as done when its transactions commit."""
 
     __slots__ = ("commits_left", "lease")
 
@@ -90,12 +92,12 @@ class Transaction:
     Attributes:
         creator: With SQLAlchemy, the caller that has created the session or connection.
         has_failed: Whether the database will turn the commit into a rollback, without an error.
-        is_committing: Whether the check before the commit has begun.
+        is_committing: Whether `check` has begun. From then on, no unproven loan is made.
         unproven_loans: The leases lent to callers that have not yet used this transaction. It maps
             the id of each native lease to the name of its lock, and its hold once that has begun.
             The commit fails unless the borrower uses the transaction during that hold.
-        misused_lock: The name of such a lease, if its hold has ended without that use, or if its
-            borrower has read the same database in another transaction.
+        misused_lock: The lock name of an unproven loan that was released without that use, or whose
+            borrower has read the same database in another transaction. If set, the commit fails.
         last_use: With SQLAlchemy, the `_holds._clock` of its last use by any caller.
     """
 
@@ -120,11 +122,14 @@ class Transaction:
         return False
 
     def find_counting(self) -> Iterator[Transaction]:
-        """Yields the transactions that keep the locks of this one's users."""
+        """Yields the transactions that keep the leases released by a user of this one.
+
+        With SQLAlchemy, that is this one after a write, and the one that its session has joined.
+        """
         raise NotImplementedError
 
     def join(self) -> list[Transaction]:
-        """Makes the caller a user of this transaction, and returns those that count for it."""
+        """Records the caller as a user if this transaction counts. Returns those that count."""
         raise NotImplementedError
 
     def note_loan(self, name: str, owners: _holds.Owners) -> None:
@@ -207,7 +212,10 @@ def find_open() -> list[Transaction]:
 
 
 def _join_used(lease: LeaseBase) -> list[Transaction]:
-    """Returns the counting transactions that were used under a lease, also by others."""
+    """Returns the counting transactions that were used under a lease, by any thread or task.
+
+    The caller becomes a user of them, apart from those that it has only inherited.
+    """
     if (hold := lease._hold) is None:
         return []
     used = [*hold.find_used(), *_callers.find_in_threads()]
@@ -227,7 +235,10 @@ def _find_lender(lease: LeaseBase) -> Transaction | None:
 
 
 def _excuse_loan(lease: LeaseBase) -> None:
-    """Lets the lender commit, as none of the program's code has run under the loan."""
+    """Lets a lease's lender commit although the borrower has not used its transaction.
+
+    Call this only if the borrower has done no work under the lease.
+    """
     if (lender := _find_lender(lease)) is not None:
         lender.unproven_loans.pop(id(lease._native), None)
 
@@ -280,7 +291,7 @@ def keep(lease: LeaseBase, transactions: list[Transaction] | None = None) -> boo
 
 
 def keep_members(held: HeldSet) -> HeldSet | None:
-    """Like `keep`, for a set. Returns the set of the other leases; None if none is left.
+    """Like `keep`, for a set. Returns the leases to release now; None if there are none.
 
     Raises:
         NotHeldError: The program has released all leases before.
@@ -339,7 +350,8 @@ def _borrow(
         if lender.is_committing:
             continue
         if (kept := _native.Transaction.lend([lender.native], lock._native)) is not None:
-            # Either a commit in another thread sees this entry, or this thread sees that commit.
+            # Record the loan first, and then read `is_committing` again. A concurrent `check` does
+            # the reverse, so at least one of the two threads notices the other.
             lender.unproven_loans[id(kept._native)] = kept.name, None
             if not lender.is_committing:
                 return kept, lender
@@ -371,7 +383,7 @@ def _begin_loan[LeaseT: LeaseBase](
 async def wait_or_borrow[LeaseT: LeaseBase](
     transactions: list[Transaction], lock: LockBase[LeaseT], wait: Callable[[], Awaitable[LeaseT]]
 ) -> tuple[LeaseT, bool]:
-    """Awaits an acquire, unless another task of the caller's transaction passes its lease on.
+    """Awaits an acquire, or borrows the lease if the caller's transaction gets it meanwhile.
 
     Returns the lease, and whether it was lent.
     """
@@ -397,7 +409,10 @@ async def wait_or_borrow[LeaseT: LeaseBase](
 
 @contextmanager
 def lending[LeaseT: LeaseBase](locks: Sequence[LockBase[LeaseT]]) -> Iterator[dict[int, LeaseT]]:
-    """Lends the kept leases of a set, by their locks' positions. An error gives them back."""
+    """Yields the kept leases that can be lent for `locks`, by each lock's index.
+
+    If the block raises, the leases go back to their transactions.
+    """
     lent: dict[int, LeaseT] = {}
     transactions = find_open()
     try:
@@ -411,7 +426,10 @@ def lending[LeaseT: LeaseBase](locks: Sequence[LockBase[LeaseT]]) -> Iterator[di
 
 
 def give_back(lent: Iterable[LeaseBase]) -> None:
-    """Returns lent leases that have not reached the program to their transactions."""
+    """Gives up leases without waiting: a lent one goes back to its transactions.
+
+    A lease that no transaction keeps is released in the background.
+    """
     for lease in lent:
         _excuse_loan(lease)
         if not keep(lease, []):
@@ -448,7 +466,10 @@ def waiting(
 
 
 def postpone_mark(lease: LeaseBase) -> bool:
-    """Leaves marking a finished job as done to the caller's transactions. False if it has none."""
+    """Has the caller's transactions mark a finished job as done when they commit.
+
+    Returns False if there are none, or `until_commit` is off. The caller then marks the job itself.
+    """
     transactions = {*_join_used(lease), *find_open()} if lease._lock._options.until_commit else ()
     lease._job = job = PendingJob(lease, len(transactions))
     for transaction in transactions:
@@ -468,7 +489,10 @@ def is_job_done(lease: LeaseBase) -> bool:
 
 
 def postpone_close(client: ClientBase, grace: float) -> bool:
-    """Leaves a close to the end of the caller's transactions, if it could fail their commits."""
+    """Postpones a client's close until the caller's transactions end. Returns whether it did.
+
+    This applies only to a client with leases, whose loss could fail those commits.
+    """
     transactions = find_open()
     if not (transactions and client._native.has_leases()):
         return False

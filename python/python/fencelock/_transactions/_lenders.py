@@ -1,9 +1,11 @@
 """Finds the transactions of SQLAlchemy that can lend a lease to a caller that has not used them.
 
-An acquire comes before the work, so it can't tell which session that work will use. A caller is
-offered a kept lease only if it was given the session, if it goes on with a batch in its thread's
-`scoped_session`, or if the transaction waits for this caller. Any other caller waits for the
-commit. `_holds` fails the commit if the borrower works elsewhere.
+A transaction keeps a lease that is released inside it, and *lends* it to later acquires that work
+in the same transaction. But an acquire comes before the work, so it can't tell which session that
+work will use. A caller is offered a kept lease only in these cases: it is a thread pool's call that
+was given the session, it continues its submitter's batch in its thread's `scoped_session`, or it is
+the lock's heir (see `_heirs`) or is awaited by that heir. Any other caller waits for the commit.
+`Transaction.check` fails the commit if the borrower works in another transaction.
 """
 
 # ruff: noqa: ANN401
@@ -27,7 +29,7 @@ _WRAPPER_DEPTH: Final = 4
 """How many nested partials and closures may lie between a pool's call and its session."""
 
 _heirs: WeakKeyDictionary[Transaction, dict[LockKey, list[ref[Any]]]] = WeakKeyDictionary()
-"""For each kept lock, the caller that has released it, followed by those who awaited that one.
+"""For each transaction and kept lock: the caller that released it, and then those that await it.
 
 The first of them that has not ended is the lock's *heir*: the caller that continues the work of the
 transaction.
@@ -55,7 +57,8 @@ def note_kept(transactions: Iterable[Transaction], key: LockKey) -> None:
     for transaction in transactions:
         heirs = callers
         if callers and transaction.creator is not None:
-            # Those who await the creator, such as a server's main task, are outside its session.
+            # End the list at the session's creator. The tasks that await the creator, such as a
+            # server's main task, don't work in its session.
             creator = _task_or_record(transaction.creator)
             heirs = [
                 *(callers[: callers.index(creator)] if creator in callers else callers),

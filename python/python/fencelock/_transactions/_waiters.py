@@ -20,7 +20,7 @@ _RETRY_INTERVAL: Final = 0.25
 """The seconds between two tries to borrow. asyncio has no event for a task becoming awaited."""
 
 type _Waits = dict[ref[Callable[[], bool]], None]
-"""For each wait, in order, the function that tries to borrow the lease for it.
+"""The waits for one lock, oldest first, each as the function that tries to borrow its lease.
 
 The references are weak, so that the abandoned task of a closed loop can be collected.
 """

@@ -62,7 +62,7 @@ class CancelOnLoss:
         self._receivers[self._operation_id] = self
         if isinstance(watched, HeldSet):
             watch = _native.LossWatch()
-            # The set of an abandoned block must be collected, so that its renewal stops.
+            # Refer to the set weakly, so that it can be collected if the block is abandoned.
             self._set_watch = watch, ref(watched)
             watched._native.begin_watch(port.native, self._operation_id, watch)
         else:
@@ -77,7 +77,7 @@ class CancelOnLoss:
         if self._set_watch is None or self._receivers is None:
             self.cancel_block(reason)
             return
-        # The port unregisters a receiver at each result, and further losses may follow.
+        # Register again for further losses, as the port unregisters a receiver at each result.
         self._receivers[self._operation_id] = self
         watch, set_ref = self._set_watch
         held = set_ref()

@@ -194,7 +194,7 @@ class _SetLossCallback:
 
     def set_result(self, _result: None) -> None:
         if (loop := self._loop()) is not None:
-            # The port unregisters a receiver at each result.
+            # Register again for further losses, as the port unregisters a receiver at each result.
             self._receivers[self._operation_id] = self
             loop.call_soon(self._deliver, context=self._context)
 

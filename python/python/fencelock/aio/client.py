@@ -436,8 +436,8 @@ class Client(ClientBase):
         until_commit: bool = ...,
     ) -> AsyncDecorator: ...
 
-    # Without the mark, a scheduler that is given this method calls it in a thread, and never runs
-    # the job.
+    # Unless this method is marked as a coroutine function, a scheduler that is given it calls it in
+    # a thread and never awaits the result, so the job never runs.
     @inspect.markcoroutinefunction
     def every(
         self,
@@ -549,7 +549,7 @@ class Client(ClientBase):
         grace, the call gives up once the server has confirmed no release for about 1 s. A cancelled
         call still closes the client. A second call can only shorten the grace.
 
-        Inside a database transaction, a client that has leases is closed when that ends.
+        Inside a database transaction, a client with leases is closed when the transaction ends.
 
         Args:
             grace: How many seconds running work may continue. No new lock is acquired, and leases

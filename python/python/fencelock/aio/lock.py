@@ -154,7 +154,10 @@ class Lock(LockBase[Lease]):
         return Entering(self._acquire(limit, None))
 
     async def _acquire_for(self, request: _holds.Request, limit: float | None) -> Lease:
-        """Acquires for the caller of `acquire`, also in a task, such as one that `gather` made."""
+        """Acquires the lock, and records the task that called `acquire` as its holder.
+
+        Another task may run this coroutine, such as one that `gather` has made.
+        """
         lease = await self._acquire(limit, None)
         if lease._hold is not None:
             lease._hold.pass_to(request)

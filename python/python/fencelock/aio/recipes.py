@@ -119,7 +119,7 @@ class Leases(LeasesBase[Lease]):
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Releases the leases that the block has left. It waits as `Lease.__aexit__` does.
+        """Releases the leases that the block has not released. Waits as `Lease.__aexit__` does.
 
         Raises:
             LockLostError: A lease was lost, even if the block has released it, and the block raised

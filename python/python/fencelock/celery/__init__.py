@@ -295,7 +295,8 @@ class LockedTask(celery.Task):  # type: ignore[misc]
             return self._guarded_run.let_through(body, args, kwargs)
         try:
             lock = self.lock_for(args, kwargs)
-            # The label and `until_commit` also cover the lock of a subclass's `lock_for`.
+            # A subclass's `lock_for` may return a lock without the task's label and `until_commit`,
+            # so apply them here.
             if not lock.label:
                 lock = lock._with_options(label=self._describe_run(args, kwargs).label)
             if self.until_commit is False and lock.until_commit:
@@ -323,7 +324,9 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         return result
 
     def _acquire(self, lock: Lock, copies: Copies | None) -> Lease | None:
-        """Returns the lease, or None to skip the task. `copies` is None for a run without a queue.
+        """Returns the lease, or None to skip the task.
+
+        `copies` is None for a run that can't be queued again: a direct, eager or nested call.
 
         Raises:
             Retry: The task is queued again.

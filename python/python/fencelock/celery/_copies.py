@@ -19,7 +19,7 @@ from fencelock.lease import Lease
 from fencelock.lock import Lock
 
 _HEADER: Final = "fencelock_blocked_by"
-"""The header of a requeued copy: its number of retries, and then the fencing tokens."""
+"""The header of a requeued copy: its retry count, then the fencing tokens of its blockers."""
 
 _KEEP: Final = 24 * 3600
 """How many seconds a record lasts. A copy that stays longer in its queue runs again."""
@@ -41,7 +41,8 @@ class Copies:
         self._job = lock.name.encode()[:400].decode(errors="ignore")
         self._request = request
         retries, *fences = str(request.get(_HEADER) or "").split(" ")
-        # Celery's `retry` passes the headers on, but its message is no copy.
+        # Celery's `retry` passes the header on, but makes a new attempt, not a copy. So the tokens
+        # count only if the header has this request's retry count.
         self._fences = set(map(int, fences)) if retries == str(request.retries) else set()
 
     def note_blocked_by(self, fence: int) -> None:
@@ -58,7 +59,7 @@ class Copies:
         return headers
 
     def has_succeeded(self) -> bool:
-        """Whether a run that has blocked this one has succeeded. Ask under the lock.
+        """Whether a run that blocked this one has succeeded. Call this while holding the lock.
 
         Raises:
             FencelockError: The same errors as `Client.inspect`.
@@ -66,7 +67,10 @@ class Copies:
         return any(self._exists("succeeded", fence) for fence in self._fences)
 
     def record_success(self, lease: Lease) -> None:
-        """Records this run's success for the copies that it has blocked, or that waited with it."""
+        """Records this run's success, so that the other copies of its message are dropped.
+
+        Those are the copies that it has blocked, and those blocked by the same runs as it was.
+        """
         with self._logging_failure():
             if self._exists("copied", lease.fence):
                 self._write("succeeded", lease.fence)

@@ -19,7 +19,7 @@ _MAX_ID_BYTES: Final = 80
 
 
 def _with_plain_ids(value: object) -> object:
-    """Gives an id and its text one form: the number for an integer, and the text for a UUID."""
+    """Normalises ids at any depth, so that `7` equals `"7"`, and a UUID equals its text."""
     if isinstance(value, uuid.UUID):
         return str(value)
     if isinstance(value, str):

@@ -30,7 +30,7 @@ class QueuedTask(LockedTask):
             self._reject('a retry would count as a duplicate; set when_locked to "wait" or "skip"')
 
     def lock_for(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Lock:
-        """Returns the lock for a call. Like the other library, it accepts an evicting server."""
+        """Returns the lock for a call. As in the other library, Redis may be set to evict keys."""
         lock = super().lock_for(args, kwargs)
         lock._native = lock._native.for_drop_in(None, None, None, None)
         return lock
