@@ -3,6 +3,9 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
+import { mkdtempDisposableSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { test } from "node:test";
 import { type Client, type CredentialsFunction, connect, DistributedLock, type RedisClient } from "fencelock";
 import { createClient } from "redis";
@@ -49,6 +52,20 @@ test("without a user, the function's password belongs to the URL's", () =>
         const credentials = () => ({ username: null, password: login().password });
         return connect(server.url.replace("//", "//in-url:wrong@"), { ...PATIENT, credentials });
     }));
+
+test("a password file is read in each encoding that editors and PowerShell write", async () => {
+    await rotate("saved", "secret");
+    using folder = mkdtempDisposableSync(join(tmpdir(), "fencelock-"));
+    for (const encoding of ["utf8", "utf16le"] as const) {
+        const file = join(folder.path, encoding);
+        writeFileSync(file, "\ufeffsecret\r\n", encoding);
+        const url = new URL(server.url);
+        url.username = "saved";
+        url.search = `password_file=${encodeURIComponent(file)}`;
+        await using client = await connect(url.href, PATIENT);
+        assert.equal(await client.forceRelease("saved"), false, encoding);
+    }
+});
 
 test("node-redis's async provider is taken over, even beside a fixed password", () =>
     assertSurvivesRotation("provided", (login) => {

@@ -102,6 +102,13 @@ for (const runtime of ALL) {
         assert.match(output, new RegExp(`^UnavailableError .*certificate of PostgreSQL .*:${port}\\S* was rejected`));
     });
 
+    test(`${runtime} reads a certificate that PowerShell has saved as UTF-16`, async () => {
+        const saved = file(`${runtime}-utf-16.crt`);
+        writeFileSync(saved, `\ufeff${readFileSync(file("ec.crt"))}`.replaceAll("\n", "\r\n"), "utf16le");
+        const url = `rediss://127.0.0.1:${await closedPort()}?tls_ca=${saved}`;
+        assert.equal(await runIn(runtime, connectTo(url, "{ lazy: true }")), "ok\n");
+    });
+
     test(`${runtime} refuses a client key that is not that of its certificate`, async () => {
         const url = `rediss://127.0.0.1:${await closedPort()}?tls_ca=${file("ec.crt")}`;
         writeFileSync(file("both.pem"), `${readFileSync(file("ec.key"))}${readFileSync(file("ec.crt"))}`);

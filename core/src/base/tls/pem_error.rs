@@ -13,7 +13,7 @@ const OTHER: &str = "tls_ca and tls_cert take certificates, tls_key takes the ke
 /// The error of a text without a `wanted` certificate or key. The reader's errors are left out, as
 /// they may quote a key.
 pub(crate) fn pem_error(content: &[u8], place: &str, wanted: &str) -> Error {
-    let has = |words: &str| contains(content, words);
+    let has = |words: &str| content.windows(words.len()).any(|found| found == words.as_bytes());
     if has("ENCRYPTED") {
         return Error::invalid(format!("{place} has an encrypted key"), ENCRYPTED);
     }
@@ -28,8 +28,4 @@ pub(crate) fn pem_error(content: &[u8], place: &str, wanted: &str) -> Error {
         }
         _ => Error::invalid(format!("{place} has no {wanted} in PEM"), ADVICE),
     }
-}
-
-pub(super) fn contains(content: &[u8], words: &str) -> bool {
-    content.windows(words.len()).any(|found| found == words.as_bytes())
 }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::pem_error::{contains, pem_error};
+use super::pem_error::pem_error;
 use super::{MAX_PEM_BYTES, Pem, PemSource, TlsOptions, TlsVersion, check_pem_size};
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::file_text;
@@ -146,7 +146,7 @@ pub(crate) fn native_only_error(setting: &str) -> Error {
 
 /// Reads PEM that has a block whose label ends with `wanted`. The host parses the block.
 fn read_pem(platform: &Platform, option: &str, wanted: &str, pem: &Pem) -> Result<Vec<u8>> {
-    let text = match &pem.0 {
+    let content = match &pem.0 {
         PemSource::Text(text) => text.clone(),
         PemSource::File(path) => (platform.read)(path, MAX_PEM_BYTES + 1).map_err(|why| {
             Error::invalid(
@@ -155,15 +155,16 @@ fn read_pem(platform: &Platform, option: &str, wanted: &str, pem: &Pem) -> Resul
             )
         })?,
     };
-    check_pem_size(option, &text)?;
+    check_pem_size(option, &content)?;
+    let text = file_text::decode(&content).text;
     // A host could mistake an empty list of CAs for a request to use the system's.
     let label = format!("{}-----", wanted.to_ascii_uppercase());
-    if !contains(&text, "-----BEGIN ") || !contains(&text, &label) {
+    if !text.contains("-----BEGIN ") || !text.contains(&label) {
         let place = match &pem.0 {
             PemSource::Text(_) => format!("{option}: the text"),
             PemSource::File(path) => format!("{option}: {}", path.display()),
         };
-        return Err(pem_error(&text, &place, wanted));
+        return Err(pem_error(&content, &place, wanted));
     }
-    Ok(file_text::decode(&text).text.into_owned().into_bytes())
+    Ok(text.into_owned().into_bytes())
 }

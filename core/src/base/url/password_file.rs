@@ -38,10 +38,7 @@ pub(crate) fn parse_password_file(
     }
     let FileText { text, is_malformed } = file_text::decode(&bytes);
     if is_malformed {
-        return Err(failed(
-            "is not valid UTF-8".to_owned(),
-            "save it as UTF-8 (the > of PowerShell writes UTF-16)",
-        ));
+        return Err(failed("is not valid UTF-8".to_owned(), "save it as UTF-8"));
     }
     let text = text.trim_end_matches(['\r', '\n']);
     if text.is_empty() || text.contains('\n') && text.trim().is_empty() {
