@@ -39,7 +39,7 @@ pub fn url_of(client: &redis::Client) -> Result<String> {
         ConnectionAddr::Unix(path) => {
             let path = std::path::absolute(path).ok();
             let path = path.as_ref().and_then(|path| path.to_str()).ok_or_else(unreadable)?;
-            Ok(format!("redis+unix://{login}{}?db={db}", percent::encode(path).replace("%2F", "/")))
+            Ok(format!("redis+unix://{login}{}?db={db}", percent::encode_path(path)))
         }
         _ => Err(unreadable()),
     }?;

@@ -1,9 +1,20 @@
 //! Percent coding, for URLs and for the names of `ZooKeeper`'s nodes.
 
-/// Escapes every byte but letters and digits.
-#[cfg(any(feature = "kubernetes", all(feature = "redis", not(target_family = "wasm"))))]
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+/// Every byte but the characters that have no meaning in any part of a URL.
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// Escapes a text for any part of a URL.
 pub(crate) fn encode(text: &str) -> String {
-    percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
+    utf8_percent_encode(text, RESERVED).to_string()
+}
+
+/// Escapes a path, but not its slashes.
+#[cfg(all(feature = "redis", not(target_family = "wasm")))]
+pub(crate) fn encode_path(path: &str) -> String {
+    const RESERVED_IN_PATH: &AsciiSet = &RESERVED.remove(b'/');
+    utf8_percent_encode(path, RESERVED_IN_PATH).to_string()
 }
 
 /// Decodes `%41` and the like. Returns `None` if a `%` is not followed by two hex digits: its writer

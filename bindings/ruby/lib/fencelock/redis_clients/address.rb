@@ -1,10 +1,8 @@
 # frozen_string_literal: true
 
-module Fencelock
-  # Percent-encodes a value for use in a URL.
-  # @api private
-  def self.escape(text) = text.to_s.b.gsub(/[^A-Za-z0-9._~-]/n) { |byte| format("%%%02X", byte.ord) }
+require "erb"
 
+module Fencelock
   module RedisClients
     # The server address and the login that were read from another library's client.
     # @api private
@@ -49,12 +47,13 @@ module Fencelock
       end
 
       def url(checks_name:)
-        login = "#{Fencelock.escape(@user)}:#{Fencelock.escape(@password)}@" if @password
+        login = "#{ERB::Util.url_encode(@user)}:#{ERB::Util.url_encode(@password)}@" if @password
         query = query(checks_name)
         return "#{@tls ? "rediss" : "redis"}://#{login}#{hosts}?#{query}" unless @path
 
         RedisClients.refuse("has TLS on a Unix socket") if @tls
-        "unix://#{login}#{File.expand_path(@path).split("/").map { Fencelock.escape(_1) }.join("/")}?#{query}"
+        path = File.expand_path(@path).split("/").map { ERB::Util.url_encode(_1) }.join("/")
+        "unix://#{login}#{path}?#{query}"
       end
 
       # Hides the instance variables, as the default `inspect` would show the password.
@@ -63,7 +62,7 @@ module Fencelock
       private
 
       def query(checks_name)
-        pairs = @parameters.compact.map { |name, value| "#{name}=#{Fencelock.escape(value)}" }
+        pairs = @parameters.compact.map { |name, value| "#{name}=#{ERB::Util.url_encode(value)}" }
         pairs << "tls_check_hostname=false" unless checks_name
         # redis-client logs in by HELLO, which a server without a password accepts.
         pairs << "_optional_password" if @password || @credentials || @parameters[:sentinel_password]

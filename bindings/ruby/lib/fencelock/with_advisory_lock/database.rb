@@ -1,5 +1,7 @@
 # frozen_string_literal: true
 
+require "erb"
+
 module Fencelock
   module AdvisoryLocks
     # Builds a URL from an entry in database.yml.
@@ -38,7 +40,7 @@ module Fencelock
 
       def self.build_url(given)
         settings = given.merge({dbname: given[:database], user: given[:username]}.compact).slice(*PASSED)
-        query = settings.filter_map { |name, value| "#{name}=#{Fencelock.escape(value)}" unless value.to_s.empty? }
+        query = settings.filter_map { |name, value| "#{name}=#{ERB::Util.url_encode(value)}" unless value.to_s.empty? }
         "postgres:///?#{query.join("&")}".freeze
       end
       private_class_method :writable_config, :build_url

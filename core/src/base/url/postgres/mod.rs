@@ -17,6 +17,7 @@ use super::{ESCAPE_ADVICE, Host, Secret, check_host_count, decode, parse_host, s
 use crate::base::count_text::counted;
 use crate::base::error::{Error, Result};
 use crate::base::password_origin::PasswordOrigin;
+use crate::base::percent;
 use crate::base::tls::{TlsOptions, TlsVersion};
 
 /// The required level of TLS (`sslmode`), from weakest to strictest.
@@ -109,7 +110,7 @@ impl fmt::Display for PostgresUrl {
             write!(f, "{user}@")?;
         }
         let escaped = |(name, port): &Host| match name.strip_prefix('/') {
-            Some(_) => (name.replace('/', "%2F").replace(':', "%3A"), *port),
+            Some(_) => (percent::encode(name), *port),
             None => (name.clone(), *port),
         };
         super::write_hosts(f, &self.hosts.iter().map(escaped).collect::<Vec<_>>())?;

@@ -63,6 +63,7 @@ fn hosts_have_their_ports_and_sockets_their_case() {
         ("postgres:///d?host=a,b&port=1,2", "a:1,b:2"),
         ("postgres:///d?host=a,b&port=7", "a:7,b:7"),
         ("postgres:///d?host=a:1&host=b:2", "a:1,b:2"),
+        ("postgres://%2Frun%2Fpg-1.5%2550:7/d", "%2Frun%2Fpg-1.5%2550:7"),
         ("postgres://%2FRun%2Fpg:7/d", "%2FRun%2Fpg:7"),
         ("postgres://localhost:7/d?host=/cloudsql/p:r:I", "%2Fcloudsql%2Fp%3Ar%3AI:7"),
         ("postgres://:7/d", ":7"),

@@ -13,7 +13,6 @@ import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.function.UnaryOperator;
 import java.util.regex.Pattern;
-import org.springframework.boot.convert.DurationStyle;
 import org.springframework.context.expression.MethodBasedEvaluationContext;
 import org.springframework.core.DefaultParameterNameDiscoverer;
 import org.springframework.core.ParameterNameDiscoverer;
@@ -27,6 +26,7 @@ import org.springframework.expression.common.CompositeStringExpression;
 import org.springframework.expression.common.LiteralExpression;
 import org.springframework.expression.spel.standard.SpelExpressionParser;
 import org.springframework.expression.spel.support.StandardEvaluationContext;
+import org.springframework.format.datetime.standard.DurationFormatterUtils;
 
 /** A method's {@link Locked} annotation, parsed and checked. */
 final class LockedMethod {
@@ -35,10 +35,6 @@ final class LockedMethod {
   private static final Pattern POSITION = Pattern.compile("[ap]\\d{1,3}");
   /** The start of a field of a format string, such as Python's. */
   private static final Pattern FIELD = Pattern.compile("\\{(\\p{javaJavaIdentifierPart}+)[.\\[}]");
-  private static final Pattern TIME_WITH_UNIT = Pattern.compile("\\d+[a-z]+");
-  /** A time such as {@code 1h30m}, whose units descend. */
-  private static final Pattern COMBINED_UNITS =
-      Pattern.compile("(?=.)(\\d+d)?(\\d+h)?(\\d+m)?(\\d+s)?(\\d+ms)?");
 
   final boolean untilCommit;
   final boolean returnsAsyncFuture;
@@ -76,12 +72,7 @@ final class LockedMethod {
   }
 
   private static Duration duration(String text) {
-    // Spring reads only one unit, or ISO 8601.
-    if (COMBINED_UNITS.matcher(text).matches()) {
-      return TIME_WITH_UNIT.matcher(text).results().map(part -> DurationStyle.SIMPLE.parse(part.group()))
-          .reduce(Duration.ZERO, Duration::plus);
-    }
-    return text.isEmpty() ? null : DurationStyle.detectAndParse(text);
+    return text.isEmpty() ? null : DurationFormatterUtils.detectAndParse(text);
   }
 
   /** Refuses {@code #id} and {@code {id}}, with which all calls would silently share one lock. */
