@@ -276,6 +276,13 @@ pub(crate) fn renew_by_token(test: &mut Test) {
     test.start(Command::ByToken(request.unwrap()), LOOP);
 }
 
+/// Starts an event loop's command while its lane can't take a request yet.
+pub(crate) fn start_before_lane_is_ready(test: &mut Test, command: Command<'_>) {
+    let ready = std::mem::take(&mut test.client.lanes.ready);
+    test.start(command, LOOP);
+    test.client.lanes.ready = ready;
+}
+
 /// Returns the client of a drop-in, whose window has room for one request.
 pub(crate) fn with_small_window() -> Test {
     let mut test = Test::new(LaneUser::Loop(LoopId(1)));

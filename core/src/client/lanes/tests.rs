@@ -1,16 +1,12 @@
 //! The rules for lanes.
 
-use std::sync::Arc;
-
 use crate::base::error::Error;
 use crate::base::ids::{ListenerId, LoopId};
-use crate::base::options::LockOptions;
 use crate::client::lanes::test_fixture::{LANE, LOOP, THREAD, Test};
 use crate::client::lanes::{Duty, LaneOutput, LaneUser};
-use crate::client::{AcquireParams, Command, Lock, Output, Route};
-use crate::decisions::attempt::WaitLimit;
+use crate::client::{Command, Output, Route};
 use crate::protocol::lane::{Closing, LaneEnd, LaneGroup};
-use crate::protocol::{ENGINE, Event, Failure, Released, Request, Response};
+use crate::protocol::{ENGINE, Event, Failure, Request, Response};
 
 fn listener_of(request: &Request) -> Option<ListenerId> {
     if let Request::Attempt { claim, .. } = request { Some(claim.listener) } else { None }
@@ -89,23 +85,6 @@ fn a_thread_that_has_left_its_lane_returns_to_it_or_waits_on_the_shared_connecti
 }
 
 #[test]
-fn no_attempt_takes_a_lane_while_it_could_overtake_a_release() {
-    let mut test = Test::new(LaneUser::Loop(LoopId(1)));
-    let lease = test.lease(LOOP);
-    test.client.drop_lease(lease, Route::Leaving(None), test.now);
-    test.acquire(LOOP);
-    assert!(matches!(test.shared()[..], [Request::Release { .. }, Request::Attempt { .. }]));
-    let (id, response) = (test.script.lock().shared[0].0, Ok(Response::Released(Released::Freed)));
-    test.script.lock().events.push_back(Event::Response { id, response, is_last: true });
-    test.outputs();
-    // An attempt at the same lock would wait for the one on the shared connection.
-    let lock = Arc::new(Lock::single("b".into(), LockOptions::default()));
-    let params = AcquireParams::new(WaitLimit::Forever, false, test.now);
-    test.start(Command::Acquire(&lock, params), LOOP);
-    assert_eq!(test.script.lock().on_lane.len(), 1);
-}
-
-#[test]
 fn a_release_is_not_sent_on_a_lane_that_has_broken_unnoticed() {
     let mut test = Test::new(LaneUser::Thread);
     let lease = test.lease(THREAD);
@@ -156,22 +135,4 @@ fn the_end_of_a_loop_fails_its_acquire_and_closes_its_lane_after_the_withdrawal(
     assert_eq!((ended, test.script.lock().cancelled.len()), (call, 1));
     test.respond(Response::Done);
     assert!(matches!(test.outputs()[..], [Output::Lane(LANE, LaneOutput::Close)]));
-}
-
-#[test]
-fn an_attempt_does_not_overtake_a_release_from_before_its_lane_was_ready() {
-    let mut test = Test::new(LaneUser::Loop(LoopId(1)));
-    let lease = test.lease(LOOP);
-    let ready = std::mem::take(&mut test.client.lanes.ready);
-    test.start(Command::Release { lease, limit: None }, LOOP);
-    test.client.lanes.ready = ready;
-    test.acquire(LOOP);
-    test.outputs();
-    assert!(test.script.lock().on_lane.is_empty());
-
-    let (id, _) = test.script.lock().shared.pop().unwrap();
-    let response = Ok(Response::Released(Released::Freed));
-    test.script.lock().events.push_back(Event::Response { id, response, is_last: true });
-    test.outputs();
-    assert!(matches!(test.respond_queued(), Request::Attempt { .. }));
 }

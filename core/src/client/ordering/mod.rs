@@ -35,6 +35,8 @@ mod backlog;
 #[cfg(feature = "model")]
 mod invariants;
 #[cfg(test)]
+mod lane_tests;
+#[cfg(test)]
 mod tests;
 mod turns;
 

@@ -605,3 +605,6 @@ impl Machine {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
