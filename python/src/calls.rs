@@ -15,6 +15,7 @@ use pyo3::types::PyDict;
 
 use crate::client::Client;
 use crate::error::{make_exception, to_exception};
+use crate::hooks::call_hook;
 
 /// Whether the interpreter is about to exit, after which no new operation may start.
 static EXITING: AtomicBool = AtomicBool::new(false);
@@ -124,10 +125,7 @@ pub(crate) fn run_checked_wait<T: Send>(
             && !is_exiting()
             && checked_at.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL);
         if is_due && raised.is_none() {
-            raised = Python::attach(|py| {
-                let ending = py.import("fencelock._process._ending");
-                ending.and_then(|ending| ending.call_method1("check_wait", (&lock,))).err()
-            });
+            raised = Python::attach(|py| call_hook(py, "check_wait", (&lock,)).err());
             checked_at = Some(Instant::now());
         }
         raised.is_some()
@@ -136,7 +134,7 @@ pub(crate) fn run_checked_wait<T: Send>(
         work(Some(&mut || is_stalled() || interrupt.as_mut().is_some_and(|interrupt| interrupt())))
     });
     if checked_at.is_some() {
-        py.import("fencelock._process._ending")?.call_method0("end_wait")?;
+        call_hook(py, "end_wait", ())?;
     }
     // A lease that arrived in spite of the exception is dropped, which releases it.
     raised.map_or(outcome, Err)
@@ -171,7 +169,7 @@ pub(crate) fn with_signal_checks<T>(
 fn handle_signals(py: Python<'_>) -> PyResult<()> {
     if IN_SIGNAL_HANDLER.get() {
         // This wait was started by a signal handler.
-        py.import("fencelock._scopes._own_waits")?.call_method0("refuse_behind_interrupted")?;
+        call_hook(py, "refuse_behind_interrupted", ())?;
     }
     let before = IN_SIGNAL_HANDLER.replace(true);
     let result = py.check_signals().and_then(|()| raise_pending_exception(py));

@@ -11,6 +11,8 @@ use fencelock::Credentials;
 use fencelock_bridge::PerProcess;
 use pyo3::prelude::*;
 
+use crate::hooks::call_hook;
+
 /// Whether the exit has begun. A thread keeps a read lock while it is in the interpreter, so that
 /// the exit can wait for it.
 static IS_STOPPED: PerProcess<RwLock<bool>> = PerProcess::new();
@@ -44,10 +46,8 @@ pub(crate) fn fetch(id: u64) -> Result<Credentials, String> {
             return Err("the interpreter is exiting".to_owned());
         }
         Python::try_attach(|py| {
-            let started = py.import("fencelock._process._credentials").and_then(|module| {
-                module.call_method1("start_call", (id, CredentialsRequest(sender)))
-            });
-            started.map(drop).map_err(|error| format!("it could not be started: {error}"))
+            call_hook(py, "start_credentials_call", (id, CredentialsRequest(sender)))
+                .map_err(|error| format!("it could not be started: {error}"))
         })
         .unwrap_or_else(|| Err("the interpreter has exited".to_owned()))?;
     }

@@ -9,6 +9,7 @@ mod error;
 mod events;
 mod fenced;
 mod fenced_file;
+mod hooks;
 mod interpreter;
 mod lease;
 mod lease_set;
@@ -43,6 +44,8 @@ mod _native {
     use super::fenced::{check_fenced_status, fenced_call, fenced_script};
     #[pymodule_export]
     use super::fenced_file::FencedFile;
+    #[pymodule_export]
+    use super::hooks::use_hook;
     #[pymodule_export]
     use super::lease::Lease;
     #[pymodule_export]

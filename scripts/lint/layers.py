@@ -50,6 +50,9 @@ PYTHON_LAYERS = [
 PYTHON_DEPTHS = {name: depth for depth, names in enumerate(PYTHON_LAYERS) for name in names.split()}
 # Code that reads a frame's variables breaks when they are renamed, so only this module may do so.
 FRAME_READER = "fencelock._process._frames"
+FRAME_VARIABLES = {"f_locals", "getargvalues", "getcoroutinelocals", "getgeneratorlocals"}
+# The extension is in the bottom layer. Modules above it register their functions: `hooks.rs`.
+EXTENSION = ROOT / "python" / "src"
 
 
 def upward_use_pattern(layer: str) -> re.Pattern[str]:
@@ -89,9 +92,10 @@ def find_core_errors() -> list[str]:
     ]
 
 
-def runtime_nodes(node: ast.AST) -> Iterator[ast.AST]:
-    """Yields a node and all below it, also in functions, but not under `if TYPE_CHECKING:`."""
-    yield node
+def runtime_nodes(node: ast.AST) -> Iterator[ast.stmt | ast.expr | ast.alias]:
+    """Yields the code in a node, also in functions, but not under `if TYPE_CHECKING:`."""
+    if isinstance(node, ast.stmt | ast.expr | ast.alias):
+        yield node
     children = list(ast.iter_child_nodes(node))
     if isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING":
         children = [*node.orelse]
@@ -99,15 +103,29 @@ def runtime_nodes(node: ast.AST) -> Iterator[ast.AST]:
         yield from runtime_nodes(child)
 
 
-def imported_modules(
-    node: ast.Import | ast.ImportFrom, parent: str, modules: Container[str]
-) -> list[str]:
-    """Returns those of `modules` that a statement imports. A relative import starts at `parent`."""
+def imported_modules(node: ast.AST, parent: str, modules: Container[str]) -> list[str]:
+    """Returns those of `modules` that a node imports. A relative import starts at `parent`."""
+    if not isinstance(node, ast.Import | ast.ImportFrom):
+        found = looked_up_module(node)
+        return [found] if isinstance(found, str) and found in modules else []
     names = [alias.name for alias in node.names]
     if isinstance(node, ast.ImportFrom):
         source = resolve_name("." * node.level + (node.module or ""), parent)
         names = [f"{source}.{name}" if f"{source}.{name}" in modules else source for name in names]
     return [name for name in dict.fromkeys(names) if name in modules]
+
+
+def looked_up_module(node: ast.AST) -> object:
+    """Returns the constant name in `import_module("…")` or a lookup in `sys.modules`, or None."""
+    match node:
+        case ast.Call(func=lookup, args=[ast.Constant(value=name), *_]):
+            pass
+        case ast.Subscript(value=lookup, slice=ast.Constant(value=name)):
+            pass
+        case _:
+            return None
+    is_lookup = ast.unparse(lookup).endswith(("import_module", "sys.modules", "sys.modules.get"))
+    return name if is_lookup else None
 
 
 def module_name(path: Path) -> str:
@@ -117,6 +135,14 @@ def module_name(path: Path) -> str:
 def python_depth(module: str) -> int | None:
     """Returns the index of a module's layer in `PYTHON_LAYERS`; None if it has no layer."""
     return PYTHON_DEPTHS.get(f"{module}.__init__".split(".")[1])
+
+
+def reads_variables(node: ast.AST) -> bool:
+    """Whether a node names one of the ways to read the variables of a frame."""
+    match node:
+        case ast.Attribute(attr=name) | ast.alias(name=name):
+            return name in FRAME_VARIABLES
+    return False
 
 
 def find_python_errors(package: Path = PACKAGE) -> list[str]:
@@ -135,12 +161,11 @@ def find_python_errors(package: Path = PACKAGE) -> list[str]:
         parent = module_name(path.parent.relative_to(package.parent))
         reads_frames = module == FRAME_READER
         for node in runtime_nodes(ast.parse(path.read_bytes())):
-            if isinstance(node, ast.Import | ast.ImportFrom):
-                for imported in imported_modules(node, parent, paths):
-                    imports[module].append(imported)
-                    if (other := python_depth(imported)) is not None and other < depth:
-                        errors.append(f"{file}:{node.lineno}: imports {imported} from above")
-            elif isinstance(node, ast.Attribute) and node.attr == "f_locals" and not reads_frames:
+            for imported in imported_modules(node, parent, paths):
+                imports[module].append(imported)
+                if (other := python_depth(imported)) is not None and other < depth:
+                    errors.append(f"{file}:{node.lineno}: imports {imported} from above")
+            if not reads_frames and reads_variables(node):
                 errors.append(f"{file}:{node.lineno}: reads a frame's variables")
     try:
         TopologicalSorter(imports).prepare()
@@ -149,10 +174,19 @@ def find_python_errors(package: Path = PACKAGE) -> list[str]:
     return errors
 
 
+def find_extension_errors(source: Path = EXTENSION) -> list[str]:
+    return [
+        f"{path.name}:{number}: the extension imports a module of the package"
+        for path in sorted(source.rglob("*.rs"))
+        for number, line in enumerate(path.read_text().splitlines(), 1)
+        if re.search(r'import\([^"]*"fencelock', line)
+    ]
+
+
 def main() -> int:
     checks: dict[str, Callable[[], list[str]]] = {
         "core": find_core_errors,
-        "python": find_python_errors,
+        "python": lambda: find_python_errors() + find_extension_errors(),
     }
     found = [error for name in sys.argv[1:] or checks for error in checks[name]()]
     print(*found, sep="\n", end="\n" if found else "")

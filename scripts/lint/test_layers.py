@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from layers import find_python_errors
+from layers import find_extension_errors, find_python_errors
 
 MODULES = ["__init__.py", "client.py", "lock.py", "errors.py", "_api/__init__.py", "_api/_base.py"]
 UPWARD = "imports fencelock.lock from above"
@@ -24,6 +24,7 @@ def errors_with(folder: Path, sources: dict[str, str]) -> list[str]:
     [
         "import os\nfrom fencelock.errors import FencelockError",
         "from fencelock import _api, errors",
+        "logging.getLogger('fencelock.lock'), sys.modules.get('fencelock.errors')",
         "if TYPE_CHECKING:\n    from fencelock.lock import Lock",
     ],
 )
@@ -40,6 +41,9 @@ def test_an_import_from_below_or_for_types_passes(tmp_path: Path, source: str) -
         ("from ..lock import Lock", f"1: {UPWARD}"),
         ("from fencelock import Lock", "1: imports fencelock from above"),
         ("class A:\n    def f(self):\n        from fencelock.lock import Lock", f"3: {UPWARD}"),
+        ("importlib.import_module('fencelock.lock')", f"1: {UPWARD}"),
+        ("sys.modules['fencelock.lock']", f"1: {UPWARD}"),
+        ("sys.modules.get('fencelock.lock')", f"1: {UPWARD}"),
         ("if not TYPE_CHECKING:\n    import fencelock.lock", f"2: {UPWARD}"),
         ("if TYPE_CHECKING:\n    pass\nelse:\n    import fencelock.lock", f"4: {UPWARD}"),
     ],
@@ -63,6 +67,21 @@ def test_a_module_without_a_layer_fails(tmp_path: Path) -> None:
     assert error.startswith("_new.py: is in no layer")
 
 
-def test_only_one_module_may_read_the_variables_of_a_frame(tmp_path: Path) -> None:
-    sources = dict.fromkeys(["lock.py", "_process/_frames.py"], "frame.f_locals['self']")
+@pytest.mark.parametrize(
+    "source",
+    [
+        "frame.f_locals['self']",
+        "inspect.getcoroutinelocals(waiting)['lease']",
+        "from inspect import getgeneratorlocals",
+    ],
+)
+def test_only_one_module_may_read_the_variables_of_a_frame(tmp_path: Path, source: str) -> None:
+    sources = dict.fromkeys(["lock.py", "_process/_frames.py"], source)
     assert errors_with(tmp_path, sources) == ["lock.py:1: reads a frame's variables"]
+
+
+def test_the_extension_may_import_only_other_packages(tmp_path: Path) -> None:
+    (tmp_path / "calls.rs").write_text('py.import("threading");\npy.import("fencelock.lock");')
+    assert find_extension_errors(tmp_path) == [
+        "calls.rs:2: the extension imports a module of the package"
+    ]

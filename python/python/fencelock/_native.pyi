@@ -41,6 +41,7 @@ __all__ = [
     "stop_events",
     "take_measurements",
     "use_errors",
+    "use_hook",
 ]
 
 DEFAULT_TTL: Final[float]
@@ -343,4 +344,9 @@ def stop_events() -> None: ...
 def take_measurements() -> list[tuple[str, list[tuple[str, str]], list[float]]]: ...
 def use_errors(
     by_code: dict[int, type[FencelockError]], reasons: dict[str, LossReason], /
+) -> None: ...
+def use_hook(
+    name: Literal["check_wait", "end_wait", "refuse_behind_interrupted", "start_credentials_call"],
+    function: Callable[..., None],
+    /,
 ) -> None: ...

@@ -113,3 +113,4 @@ def start_call(source_id: int, request: _native.CredentialsRequest) -> None:
 
 # Closing the clients may open connections, so the functions stay available until after that.
 _events.at_stop(_native.stop_credentials)
+_native.use_hook("start_credentials_call", start_call)

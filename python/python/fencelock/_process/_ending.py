@@ -202,3 +202,7 @@ def _fail_waits(blockers: dict[Wait, LeaseBase]) -> None:
 
 def _is_fencelock_thread(thread: threading.Thread) -> bool:
     return thread.daemon and thread.name.startswith("fencelock-")
+
+
+_native.use_hook("check_wait", check_wait)
+_native.use_hook("end_wait", end_wait)

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from fencelock._process import _ending
 
 shut_down: Callable[[], object] | None = None
-"""The function that closes fencelock. `_exit` sets it, which avoids an import cycle."""
+"""The function that closes fencelock. `_exit` registers it here, as it is in a higher layer."""
 
 _registered_pid = 0
 """The id of the process in which the finalizer is registered."""

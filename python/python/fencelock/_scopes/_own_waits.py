@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Final
 
+from fencelock import _native
 from fencelock._process import _events
 from fencelock._scopes._tracking import deadlock_error, this_thread
 from fencelock.errors import AcquireTimeoutError
@@ -88,3 +89,6 @@ def explain_own_wait(key: LockKey) -> Iterator[None]:
         raise
     finally:
         timer.cancel()
+
+
+_native.use_hook("refuse_behind_interrupted", refuse_behind_interrupted)

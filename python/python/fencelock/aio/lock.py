@@ -150,18 +150,8 @@ class Lock(LockBase[Lease]):
             _hints.reject_keywords("acquire()", self._name, refused, _hints.LOCK_ACQUIRE)
         limit = None if timeout is None else timeout_seconds(timeout)
         if _holds.is_enabled:
-            return Entering(self._acquire_for(_holds.begin_request(), limit))
+            return Entering(_slow_path.acquire_for(self, _holds.begin_request(), limit))
         return Entering(self._acquire(limit, None))
-
-    async def _acquire_for(self, request: _holds.Request, limit: float | None) -> Lease:
-        """Acquires the lock, and records the task that called `acquire` as its holder.
-
-        Another task may run this coroutine, such as one that `gather` has made.
-        """
-        lease = await self._acquire(limit, None)
-        if lease._hold is not None:
-            lease._hold.pass_to(request)
-        return lease
 
     # The fast path of `async with`, which avoids creating a coroutine. `_spans` disables it, so
     # that every acquire passes through `_acquire`.
