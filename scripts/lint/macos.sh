@@ -8,8 +8,6 @@ source "$(dirname "$0")/../common.sh"
 source scripts/setup/cross.sh
 target=aarch64-apple-darwin
 crates=(-p fencelock-cli -p fencelock-c -p fencelock-uniffi -p fencelock-python -p fencelock-node)
-# Prefer the tests' compiler, whose macros and build scripts are already built.
-rustup target add "$target" >/dev/null 2>&1 || export CARGO_TARGET_DIR="$CROSS/check"
 use_rust_for "$target"
 # `cargo check` links nothing, so `true` can stand in for the C compiler.
 export CC_aarch64_apple_darwin=true AR_aarch64_apple_darwin=true

@@ -7,8 +7,7 @@ source "scripts/setup/windows.sh"
 dist="$WINDOWS/dist"
 rm -rf "$dist"
 windows_install_libnode
-# The standard library that windows.sh builds has no bitcode for link-time optimisation.
-CARGO_PROFILE_RELEASE_LTO=off TARGET="$WINDOWS_TARGET" DIST="$dist" windows_rust_env scripts/release/dist.sh python node command c
+TARGET="$WINDOWS_TARGET" DIST="$dist" windows_rust_env scripts/release/dist.sh python node command c
 # These two packages are the same on all platforms.
 scripts/build/node.sh lib
 {
@@ -29,7 +28,8 @@ pip_command_lock() { pip_install "$1" && in_venv fencelock run a -- cmd /c ver; 
 
 # Installs an npm package and the one of Windows into the project of the same name.
 npm_install() {
-    cd "$1" && windows_node "$WINDOWS/node/node_modules/npm/bin/npm-cli.js" install --silent --offline --no-audit --no-fund \
+    # npm is plain JavaScript, so Linux's copy runs on Node for Windows.
+    cd "$1" && windows_node "Z:$(realpath "$(command -v npm)")" install --silent --offline --no-audit --no-fund \
         --omit=optional --cache ../npm-cache "Z:$dist/$1"-{,windows-x64-}"$version.tgz"
 }
 node_lock() (npm_install fencelock && windows_node example.mjs)

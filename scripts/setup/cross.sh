@@ -8,35 +8,10 @@ GLIBC=2.28
 # use_linker TARGET LINKER: sets cargo's linker for a target.
 use_linker() { export "CARGO_TARGET_$(tr a-z- A-Z_ <<<"$1")_LINKER=$2"; }
 
-# conda-forge has no standard library for musl. It is built once from its source, and put where rustc looks for it.
-build_std() {
-    local target="$1" crate="$2/empty" lib="$2/lib/rustlib/$1/lib"
-    [[ ! -e "$lib/installed" ]] || return 0
-    say "building Rust's standard library for $target" >&2
-    mkdir -p "$crate/src" "$lib"
-    printf '[package]\nname = "empty"\nedition = "2024"\n[workspace]\n[profile.release]\nopt-level = 1\n' >"$crate/Cargo.toml"
-    : >"$crate/src/lib.rs"
-    RUSTC_BOOTSTRAP=1 cargo build --quiet --release -Zbuild-std=std,panic_unwind --manifest-path "$crate/Cargo.toml" \
-        --target "$target" --target-dir "$crate/target"
-    find "$crate/target/$target" -name 'lib*-*.rlib' ! -name 'libempty*' -exec cp -t "$lib" {} +
-    rm -rf "$crate"
-    touch "$lib/installed"
-}
-
-# Provides a Rust that supports a target: the one on the PATH if it does, otherwise conda-forge's, otherwise by rustup.
+# Installs Rust's standard library for a target, if it is missing.
 use_rust_for() {
-    local target="$1" version=1.96 std
-    [[ ! -d "$(rustc --print sysroot)/lib/rustlib/$target" ]] || return 0
-    if ! conda_installer >/dev/null; then
-        rustup target add "$target" >&2 || fail "no Rust for $target; run: rustup target add $target"
-        return
-    fi
-    local rust="$CROSS/rust-$version-$target"
-    if [[ "$target" == *-musl ]]; then std="rust-src"; else std="rust-std-$target"; fi
-    conda_forge "$rust" --no-deps "rust=$version" "rust-std-$(rustc --print host-tuple)=$version" "$std=$version"
-    export PATH="$rust/bin:$PATH" RUSTC="$rust/bin/rustc"
-    use_linker "$(rustc --print host-tuple)" cc
-    [[ "$target" != *-musl ]] || build_std "$target" "$rust"
+    [[ -d "$(rustc --print sysroot)/lib/rustlib/$1" ]] || rustup target add "$1" >&2 ||
+        fail "no Rust for $1; run: rustup target add $1"
 }
 
 # Puts maturin, zig and cargo-zigbuild on the PATH.
