@@ -72,9 +72,9 @@ export declare class Lock {
   /** Returns the error that `withName` would, without making an object. */
   checkName(name: string): Failure | null
   /**
-   * Joins this lock with others. An acquire returns the lease of this one, which has the others.
-   * Each of those has one of the `names`, and the options of the entry at that index in `others`.
-   * Without an entry, it has the options of this lock.
+   * Combines this lock with the locks named `names`. An acquire returns this lock's lease, from
+   * which `takeOthers` gets the other leases. The lock `names[i]` has the options of
+   * `others[i]`, or those of this lock if `others` has no such entry.
    */
   withOthers(others: Array<Lock>, names: Array<string>): Lock | Failure
   /**
@@ -124,8 +124,9 @@ export declare class Port {
   /** Checks a set, and builds the call that runs `commands` only while all of its leases hold. */
   fencedSetCall(set: number, mark: string | Uint8Array | undefined | null, commands: Array<Array<string | Uint8Array>>): ScriptCallParts | Failure
   /**
-   * As `fencedStatus`, for a set. After the status 0, `failure` is the element at the index 1, and
-   * the server is asked to confirm the refused lease.
+   * As `fencedStatus`, for a set. If the script has refused a lock (status 0), `failure` is the
+   * element at the index 1 of its reply, which names that lock. The server is then asked whether
+   * that lease is still held.
    */
   fencedSetStatus(set: number, status: number, failure: string): Failure | null
   /** Has the server confirm the lease soon, because the script has refused its fencing token. */
@@ -196,7 +197,7 @@ export declare class Port {
    * fencing token, and the ms that it waited.
    */
   takeOthers(lease: number): Float64Array
-  /** Makes a set of these leases, and returns its number. The leases keep theirs. */
+  /** Makes a set of these leases, and returns its number. The leases' own numbers stay valid. */
   formSet(leases: Uint32Array): number
   /** Frees a set's number. Its leases stay as they are. */
   forgetSet(set: number): void
@@ -212,14 +213,14 @@ export declare class Port {
   /** The owner tokens of a set's leases, which are secrets. */
   ownerTokens(set: number): Array<string>
   /**
-   * Sends the reason of each loss under the set's own number, until its release begins. The
-   * watch does not keep the loop alive.
+   * Reports the reason of each loss to JavaScript, as an outcome with the set's number, until
+   * the set's release begins. The watch does not keep the event loop alive.
    */
   watchSet(set: number): void
   /**
-   * Releases the leases that a set has left. At the end of a scope, it waits only for the locks
-   * that have `confirmRelease`. The outcome arrives within `limit` ms, or without limit. An
-   * outcome without error frees the numbers of the set and of its leases.
+   * Releases the leases of a set that are not released yet. With `ends_scope`, it waits only for
+   * the locks that have `confirmRelease`. The outcome arrives within `limit` ms, if that is
+   * given. An outcome without error frees the numbers of the set and of its leases.
    */
   beginReleaseSet(set: number, endsScope: boolean, limit?: number | undefined | null): number
   /** As `discard` for each lease of a set. It also frees the set's number. */
@@ -312,7 +313,10 @@ export declare function flushRequests(port: Port): void
 
 /** The result of a call on several locks by their tokens. */
 export interface HeldParts {
-  /** How many of the locks their tokens held. For a new expiry, that is all of them or 0. */
+  /**
+   * How many of the locks were held by their tokens. For a call that sets a new expiry, that is
+   * all of them or 0.
+   */
   count: number
   /** For how many ms from the start of the call all of those are held. */
   valid: number

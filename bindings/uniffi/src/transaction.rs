@@ -84,7 +84,8 @@ pub fn acquire_in_transaction(
     Ok(TransactionAcquire { lease: lent.map(|kept| kept.handle), default_timeout: timeout })
 }
 
-/// Returns the text to append to the timeout of a wait inside these transactions.
+/// Returns the advice to append to the message of a timeout error, if the wait was inside these
+/// transactions.
 #[uniffi::export]
 pub fn transaction_timeout_note(transactions: Vec<i64>) -> String {
     with_open(&transactions, Transaction::timeout_note)

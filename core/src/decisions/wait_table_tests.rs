@@ -91,7 +91,7 @@ fn an_outage_is_waited_out_until_the_callers_limit_or_else_for_30_s() {
 fn failures_behind_two_joiners(response: &Result<Answer>) -> Vec<(Moment, u64)> {
     let mut table = WaitTable::default();
     let down = || Error::unavailable("down");
-    // These two take turns, as each is due again before the other one's request times out.
+    // These two alternate, as each is due again before the other one's request times out.
     for _ in 0..2 {
         let (id, _) = enter(&mut table, START + Duration::from_secs(3600));
         table.hand_to_engine(id, &Err(down()), START, Token::generate);

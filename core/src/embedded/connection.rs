@@ -321,7 +321,7 @@ mod tests {
         assert_eq!(["PRAGMA page_size", "PRAGMA auto_vacuum"].map(read), [1024, 1]);
     }
 
-    /// The creators are processes, as the threads of one process take turns; see `file_locks`.
+    /// The creators are processes, as the threads of one process run one at a time; see `file_locks`.
     #[test]
     fn concurrent_creators_make_a_file_that_shrinks_and_has_small_pages() {
         if let Some(path) = std::env::var_os(FILE_TO_CREATE) {

@@ -1542,9 +1542,9 @@ int32_t fencelock_lease_slot(const fencelock_lease *lease, uint32_t *slot, fence
 /**
  * Gives the lease of the next lock that was acquired together with this one
  * (`fencelock_options_add_lock`), in the order of the calls. NULL if none is left. It is a lease
- * of its own, and has to be freed like any other. This lease no longer answers for it;
- * `fencelock_lease_join` makes a set that does. Leases that the program does not take end with
- * this one. Any thread.
+ * of its own, and has to be freed like any other. The checks and the release of `lease` no longer
+ * cover it; to cover both, make a set with `fencelock_lease_join`. Leases that the program does
+ * not take end with this one. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`.
  */
@@ -1707,16 +1707,17 @@ int32_t fencelock_lease_free(fencelock_lease *lease);
 
 /**
  * Joins `count` leases, at least one, into a set. They may belong to different clients. `*set` is
- * a lease that answers for all of them in these calls:
+ * a `fencelock_lease` that stands for all of them in these calls:
  *
  * - `fencelock_lease_check`, `fencelock_lease_is_held`, `fencelock_lease_lost_reason` and
  *   `fencelock_lease_remaining_ms`. The set is held while each lease that the program has not
  *   released is held. It reports its first loss, even if that lease was released since.
- * - `fencelock_lease_watch`, `fencelock_lease_on_lost` and their forms for each loss.
+ * - `fencelock_lease_watch`, `fencelock_lease_watch_each`, `fencelock_lease_on_lost` and
+ *   `fencelock_lease_on_each_lost`.
  * - `fencelock_release`, `fencelock_leave` and their other forms. They release the leases that are
- *   left, by one request for each part of the set, and one failure stops no other release. The
- *   result is the first loss, or else the first other error. If no lease is left, a release gives
- *   `FENCELOCK_NOT_HELD`, and `fencelock_leave` succeeds.
+ *   left, in batches, and one failure stops no other release. The result is the first loss, or
+ *   else the first other error. If no lease is left, a release gives `FENCELOCK_NOT_HELD`, and
+ *   `fencelock_leave` succeeds.
  * - `fencelock_fenced_call`, its packed form, and `fencelock_fenced_check`.
  *
  * Other calls refuse a set. Its events come from the client of the first lease.
@@ -1934,8 +1935,8 @@ int32_t fencelock_list_instruments(fencelock_instrument_callback callback,
 int32_t fencelock_options_new(fencelock_options **options, fencelock_error **error);
 
 /**
- * Copies options, so that each can be changed alone; NULL gives the defaults. Free `*copy` with
- * `fencelock_options_free`. Any thread.
+ * Copies options, so that a change of the copy doesn't affect the original. If `options` is NULL,
+ * the copy has the defaults. Free `*copy` with `fencelock_options_free`. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`.
  */
@@ -2154,9 +2155,9 @@ int32_t fencelock_options_set_adopt(fencelock_options *options,
  * thread.
  *
  * The acquire gives one lease, which carries the others until `fencelock_lease_next` takes them.
- * It answers for those that it carries, as a set from `fencelock_lease_join` does: it reports
- * their losses, and releases them together. It also renews, abandons and frees them. Its fencing
- * token, slot and owner token are those of the first lock.
+ * Like a set from `fencelock_lease_join`, it reports the losses of the leases that it carries, and
+ * releases them together. It also renews, abandons and frees them. Its fencing token, slot and
+ * owner token are those of the first lock.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`; the acquire also fails with it if a lock is named twice.
  */
@@ -2309,10 +2310,11 @@ int32_t fencelock_fenced_call_packed(const fencelock_lease *lease,
  * holds, and the data must be on the lock's server. Otherwise `mark` is a key in any Redis, and they
  * run if no greater token has used it. Does not block. Any thread.
  *
- * With a set from `fencelock_lease_join`, the commands run while all of its leases hold. That needs
- * at most 500 locks, on one server and in one slot, and no mark: otherwise the call fails with
- * `FENCELOCK_UNSUPPORTED`. A lease that carries others is checked in the same way where that is
- * possible. Otherwise the script checks only its first lock, and the first such call logs a warning.
+ * With a set from `fencelock_lease_join`, the commands run only while every lease is still held,
+ * apart from those already released. That needs at most 500 locks, on one server and in one slot,
+ * and no mark: otherwise the call fails with `FENCELOCK_UNSUPPORTED`. The lease of several locks
+ * (`fencelock_options_add_lock`) is checked in the same way where that is possible. Otherwise the
+ * script checks only its first lock, and the first such call logs a warning.
  *
  * Errors: `FENCELOCK_LOST`, `FENCELOCK_NOT_HELD`. Without a mark, `FENCELOCK_UNSUPPORTED` if the
  * lock lingers or is not on Redis. `FENCELOCK_INVALID_ARGUMENT`, also for a command that is empty,

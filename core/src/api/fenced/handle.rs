@@ -87,8 +87,8 @@ impl Lease {
 }
 
 impl Leases {
-    /// Makes Redis run commands only while all leases hold that the program has not released; see
-    /// [`fenced`](crate::fenced).
+    /// Makes Redis run commands only while every lease is still held, apart from those already
+    /// released; see [`fenced`](crate::fenced).
     ///
     /// One script checks up to 500 locks. They must be in one Redis database, in a cluster in one slot,
     /// and must not linger. Otherwise, and with a mark, each call fails with `Unsupported`.

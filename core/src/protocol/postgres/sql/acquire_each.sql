@@ -12,7 +12,7 @@ WITH RECURSIVE walk (n, was_held, answer, is_durable) AS (
         SELECT before.was_held, fencelock.acquire(($1::text[])[n + 1], ($2::text[])[n + 1], ($3::bigint[])[n + 1],
             ($4::text[])[n + 1], $5, CASE n WHEN 0 THEN $6::text END, $7) AS answer
         FROM (
-            -- A late copy of a request must not undo the grants of its retry. Both lock the first row, and so take turns.
+            -- A late copy of a request must not undo the grants of its retry. Both lock the first row, and so run one at a time.
             SELECT CASE WHEN $6::text IS NULL
                 THEN (fencelock.row(($1::text[])[n + 1], n = 0)).token = ($2::text[])[n + 1]
                     OR length(($2::text[])[n + 1]) > 26 AND (SELECT true FROM fencelock.sharer WHERE token = ($2::text[])[n + 1]) END AS was_held

@@ -412,7 +412,7 @@ impl Servers {
     }
 
     /// Closes a server's idle replication connections, as another connection has failed. An expired
-    /// login or a firewall affects them all, and a lease would expire while it tries each in turn.
+    /// login or a firewall affects them all, and a lease would expire while it tries one after another.
     fn close_idle_replication(&mut self, server: ServerId, now: Moment) {
         for (number, _) in self.replicating.idle.clone() {
             if self.connections.get(&number).is_some_and(|idle| idle.server == server) {

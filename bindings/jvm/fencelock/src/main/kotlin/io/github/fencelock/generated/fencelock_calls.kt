@@ -1039,7 +1039,7 @@ private fun uniffiCheckApiChecksums(lib: IntegrityCheckingUniffiLib) {
     if ((lib.uniffi_fencelock_uniffi_checksum_func_keep_lease() and 0xFFFF) != 30825) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
-    if ((lib.uniffi_fencelock_uniffi_checksum_func_transaction_timeout_note() and 0xFFFF) != 1514) {
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_transaction_timeout_note() and 0xFFFF) != 5520) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
 }
@@ -1870,12 +1870,14 @@ data class LockOptions (
     val `untilCommit`: kotlin.Boolean = true
     ,
     /**
-     * Whether the lock is an election's, whose waits have no default timeout.
+     * Whether the lock belongs to a leader election. A wait for it then gets no default timeout
+     * inside a database transaction.
      */
     val `campaign`: kotlin.Boolean = false
     ,
     /**
-     * Whether the lock replaces another library's: it accepts an unsafe server, and is never kept.
+     * Whether the lock belongs to a drop-in for another lock library. It then accepts a server
+     * that can't keep locks, and its release never waits for a transaction's end.
      */
     val `dropIn`: kotlin.Boolean = false
 
@@ -2008,12 +2010,13 @@ public object FfiConverterTypeSeriesDetails: FfiConverterRustBuffer<SeriesDetail
  */
 data class TransactionAcquire (
     /**
-     * The handle of a kept lease, which takes the place of the acquire.
+     * The handle of a lease of this lock that a transaction still holds. If there is one, use it
+     * instead of acquiring the lock.
      */
     val `lease`: kotlin.Long?
     ,
     /**
-     * The timeout in ms of a wait for which the program gives none.
+     * The timeout of the wait in ms, if the program gives none.
      */
     val `defaultTimeout`: kotlin.Long?
 
@@ -2839,7 +2842,8 @@ public object FfiConverterMapStringString: FfiConverterRustBuffer<Map<kotlin.Str
 
 
         /**
-         * Returns the text to append to the timeout of a wait inside these transactions.
+         * Returns the advice to append to the message of a timeout error, if the wait was inside these
+         * transactions.
          */ fun `transactionTimeoutNote`(`transactions`: List<kotlin.Long>): kotlin.String {
             return FfiConverterString.lift(
     uniffiRustCall() { _status ->
