@@ -138,6 +138,11 @@ class LockedTest {
     public void pay(Object order) {}
   }
 
+  static class WithShellDefault {
+    @Locked(value = "a", timeout = "${wait:-}")
+    public void pay() {}
+  }
+
   static class WithSyntaxError {
     @Locked("invoice-#{#id +}")
     public void pay(int id) {}
@@ -359,6 +364,12 @@ class LockedTest {
       assertThatThrownBy(() -> invoices.with(null, () -> 0)).hasMessageContaining("#key is null");
       assertThatThrownBy(() -> invoices.with(new Object(), () -> 0)).hasMessageContaining("no toString");
     });
+  }
+
+  @Test
+  void aTimeWithoutADigitIsNotTakenForZero() {
+    starter.withBean(WithShellDefault.class)
+        .run(context -> assertThat(context).getFailure().hasStackTraceContaining("pay has an invalid time: '-'"));
   }
 
   @Test

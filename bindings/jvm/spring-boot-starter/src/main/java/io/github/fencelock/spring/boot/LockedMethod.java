@@ -71,7 +71,11 @@ final class LockedMethod {
     }
   }
 
-  private static Duration duration(String text) {
+  private Duration duration(String text) {
+    // Spring reads "-" as zero, which is what a default in the shell's style, "${wait:-}", resolves to.
+    if (!text.isEmpty() && text.chars().noneMatch(Character::isDigit)) {
+      throw new IllegalArgumentException(this + " has an invalid time: '" + text + "'; write one such as 5s");
+    }
     return text.isEmpty() ? null : DurationFormatterUtils.detectAndParse(text);
   }
 
