@@ -2,6 +2,7 @@
 //! has instead, and says how to convert it.
 
 use crate::base::error::Error;
+use crate::base::file_text;
 
 const ADVICE: &str = "give a PEM file or text, with -----BEGIN ...----- lines";
 const DER: &str = "convert it to PEM: openssl x509 -inform der -in FILE, for a key openssl pkey \
@@ -13,7 +14,8 @@ const OTHER: &str = "tls_ca and tls_cert take certificates, tls_key takes the ke
 /// The error of a text without a `wanted` certificate or key. The reader's errors are left out, as
 /// they may quote a key.
 pub(crate) fn pem_error(content: &[u8], place: &str, wanted: &str) -> Error {
-    let has = |words: &str| content.windows(words.len()).any(|found| found == words.as_bytes());
+    let text = file_text::decode(content).text;
+    let has = |words: &str| text.contains(words);
     if has("ENCRYPTED") {
         return Error::invalid(format!("{place} has an encrypted key"), ENCRYPTED);
     }
