@@ -10,6 +10,8 @@
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../common.sh"
+# shellcheck source=scripts/setup/cross.sh
+source scripts/setup/cross.sh
 
 WINDOWS="${FENCELOCK_WINDOWS_DIR:-$CARGO_TARGET_DIR/windows}"
 WINDOWS_TARGET=x86_64-pc-windows-gnu
@@ -48,12 +50,13 @@ C
 }
 
 windows_install() {
+    use_rust_for "$WINDOWS_TARGET"
+    use_rust_for x86_64-pc-windows-msvc
     [[ ! -e "$WINEPREFIX/installed" ]] || ! command -v wine >/dev/null || return 0
     mkdir -p "$WINDOWS"
     (
         flock 9
         windows_install_packages
-        rustup target add "$WINDOWS_TARGET" x86_64-pc-windows-msvc >&2
         windows_install_wine 9>&-
     ) 9>"$WINDOWS/installing"
 }
