@@ -4,7 +4,7 @@ A `Lock` asks `is_needed`. If the answer is no, it calls the engine directly. Ot
 the acquire to `take` or `try_take`, or in an event loop to their counterparts in `aio._slow_path`.
 A new case needs a condition in `is_needed`, and a step in those functions.
 
-ARCHITECTURE.md lists the three hooks that have to run outside this module.
+ARCHITECTURE.md lists the few steps that have to run outside this module.
 """
 
 from __future__ import annotations

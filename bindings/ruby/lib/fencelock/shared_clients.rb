@@ -7,9 +7,9 @@ module Fencelock
     @mutex = Mutex.new
     @clients = {}
 
-    # `target` is a {Client}, or what {Fencelock.connect} takes. With `is_checked`, a Redis client gets the same checks
-    # as in `connect`. A drop-in leaves that off, as the library that it replaces ignores fencelock's URL parameters,
-    # too.
+    # `target` is a {Client}, or what {Fencelock.connect} takes. With `is_checked`, a Redis client is refused wherever
+    # `connect` would refuse it, for example if its URL has fencelock's own parameters. Drop-ins skip this, as the
+    # libraries that they replace accept such a client.
     def self.for(target, is_checked: false, **options)
       return target if Client === target # rubocop:disable Style/CaseEquality -- a pool's wrapper has no `is_a?`
 

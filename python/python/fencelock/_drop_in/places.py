@@ -193,8 +193,8 @@ def find[ClientT: ClientBase](client_class: type[ClientT], theirs: Any) -> Place
     """
     if unwrapped_library(theirs) is None:
         theirs = client_behind(theirs)
-    # Read the settings from the pool, as `connect` refuses a client that overrides
-    # `execute_command`.
+    # A drop-in must accept a client that overrides `execute_command`, which `connect` refuses. So
+    # read the settings from the client's pool.
     source, fields = getattr(theirs, "connection_pool", theirs), getattr(theirs, "__dict__", {})
     owner = source if fields.get("connection") is None else theirs
     try:

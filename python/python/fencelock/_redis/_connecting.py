@@ -73,7 +73,9 @@ def check_open_client(given: object) -> None:
 
 
 def check_lazily(given: object, ours: ClientBase) -> None:
-    """Checks a lazy `connect`'s Redis client now if it is connected, and at the first acquire.
+    """For a lazy `connect`: checks that the Redis client uses the database of its settings.
+
+    The check runs now if that client is connected, and again at the first acquire.
 
     Raises:
         FencelockError: The same errors as `check_keys`.

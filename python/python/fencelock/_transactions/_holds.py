@@ -46,8 +46,8 @@ class _Holder:
     updating each lease.
 
     Attributes:
-        used: For each transaction, the number of the latest acquire under which it was used. A
-            child counts as under the acquires that came before its start.
+        used: For each transaction, this holder's count of acquires at the transaction's last use.
+            For a use by a child, it is the count when that child started.
         tasks: For each transaction, the children that must have ended before its use counts:
             asyncio tasks that have used it, and a thread pool's call that has created its session.
         loans: The lock names of the lent leases that this holder is using, by the lease's owners

@@ -148,8 +148,8 @@ internal class RedisServer(
     fun url(options: ClientOptions): String {
         val hasPassword = login.password != null || login.provider != null || sentinels?.login?.password != null
         val parameters = listOfNotNull(
-            // Let fencelock, too, accept a server that needs no password. The Java clients do with RESP3, where they
-            // log in by HELLO.
+            // With RESP3, the Java clients log in by HELLO, which succeeds even if the server has no password. This
+            // parameter makes fencelock accept such a server, too.
             "_optional_password".takeIf { hasPassword },
             // Skip the check of the host name as the Redis client does, unless the program has given fencelock a
             // `tlsServerName` to check.
