@@ -304,7 +304,9 @@ impl Redis {
                 ..Disturbance::outage(now, length)
             });
         }
-        if self.settings.has_min_replicas || matches!(lock, "catalog" | "pool") {
+        let may_have_sharers = matches!(lock, "catalog" | "pool")
+            || self.has_sets_of_readers && SET_LOCKS.contains(&lock);
+        if self.settings.has_min_replicas || may_have_sharers {
             let lasting =
                 Disturbance { outage: length + BACKOFF, ..Disturbance::outage(now, length) };
             io.disturb(Disturbance { lock: Some(lock.to_owned()), ..lasting });
