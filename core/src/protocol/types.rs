@@ -351,6 +351,9 @@ pub enum Signal {
         /// Why the lease has ended.
         reason: LossReason,
     },
+    /// A replaced connection that was kept open has been read for the last time. The server may just
+    /// have run attempts on it whose claims were cancelled long ago: cancel those again.
+    LateAttempts(Scope),
     /// This listener is not notified of grants any more.
     ListenerLost(ListenerId),
     /// The shared connection was reopened. This only feeds a metric.

@@ -88,6 +88,16 @@ impl Withdrawal {
         Self { ttl, is_waiter: true, step: Step::first_repeat(ttl, now) }
     }
 
+    /// Begins again with a cancel at `now`, if the withdrawal only waits to repeat an earlier one.
+    /// Returns whether it has.
+    pub(crate) fn restart(&mut self, now: Moment) -> bool {
+        let is_repeating = matches!(self.step, Step::Repeat { .. });
+        if is_repeating {
+            self.step = Self::new(self.ttl, true, now).step;
+        }
+        is_repeating
+    }
+
     /// Returns when to send the next cancel; `None` if the withdrawal is finished.
     pub(crate) fn next(&self) -> Option<Moment> {
         match self.step {

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use crate::base::error::Error;
 use crate::base::expiry::ExpirySupport;
+use crate::base::token::Token;
 use crate::decisions::attempt::WaitLimit;
-use crate::decisions::machine::ReplyTo;
 use crate::decisions::machine::test_fixture::{
     CALL, SECOND, START, Stage, granted, lock, with_ttl,
 };
-use crate::protocol::{Request, Response};
+use crate::decisions::machine::{Event, ReplyTo};
+use crate::protocol::{Claim, Request, Response, Scope, Signal};
 
 const TTL: Duration = Duration::from_secs(12);
 
@@ -40,4 +41,26 @@ fn a_join_that_succeeds_after_its_withdrawal_is_withdrawn_again_at_once() {
         (next.reply_to, next.request),
         (ReplyTo::BackgroundJob(_), Request::Withdraw { .. })
     ));
+}
+
+#[test]
+fn a_late_attempt_is_cancelled_at_once_and_a_close_waits_for_that() {
+    let mut stage = Stage::new(5 * SECOND, ExpirySupport::Lease);
+    for name in ["a", "b"] {
+        let claim = Claim::new(name.into(), Token::from_bits(1), 12_000, "".into());
+        stage.machine.withdraw(claim.into(), true, START);
+    }
+    for cancel in stage.requests::<2>() {
+        stage.respond(&cancel, Response::Done);
+    }
+
+    stage.signal(Signal::LateAttempts(Scope::Lock("a".to_owned())));
+    stage.machine.close(CALL, Duration::ZERO, START);
+    let [again] = stage.requests();
+    assert!(matches!(&again.request, Request::Withdraw { claim } if &*claim.name == "a"));
+    stage.run_due();
+    assert!(stage.outcome().is_none());
+    stage.respond(&again, Response::Done);
+    stage.run_due();
+    assert!(matches!(stage.outcome(), Some(Event::Done { call: CALL })));
 }

@@ -82,6 +82,10 @@ pub(super) enum ServerEvent {
     Lost {
         server: ServerId,
     },
+    /// A connection that [`Servers::keep_for_once_only`] has kept awaits no further reply.
+    KeptConnectionEnded {
+        server: ServerId,
+    },
     /// A renewal has waited behind a late burst. Sending it again takes it to the spare connection.
     ResendOnSpare {
         request: u64,
@@ -239,6 +243,9 @@ pub(super) struct Connection {
     pub(super) state: Option<ConnectionState<Sent>>,
     /// Whether the connection is dedicated to waiting for replicas.
     pub(super) replicates: bool,
+    /// Whether the connection has been replaced, and stays open only for the replies to requests
+    /// that must run only once.
+    is_kept: bool,
     dialed_at: Moment,
     /// The deadline for connecting and logging in.
     pub(super) deadline: Moment,
@@ -476,6 +483,7 @@ impl Servers {
     ) -> ConnectionId {
         let number = self.next_connection();
         let connection = Connection {
+            is_kept: false,
             server,
             state: None,
             replicates: false,
@@ -660,6 +668,10 @@ impl Servers {
             state.why_ended().is_none() && reason.is_some_and(UnusableReason::keeps_subscription);
         let unusable =
             (!state.is_usable()).then(|| state.why_unusable().unwrap_or_else(unexpected_reply));
+        // This event precedes the last reply, as a closing client disconnects after that reply.
+        if connection.is_kept && !state.is_awaited() {
+            self.events.push_back(ServerEvent::KeptConnectionEnded { server });
+        }
         // A retired socket may take the last place, which its replacement needs.
         if is_server_full {
             self.close_retired_of(server);
@@ -747,14 +759,15 @@ impl Servers {
     /// Keeps a retired connection for the replies to requests that must run only once, as the server
     /// may just be stalled. Other requests fail with `why`. Returns whether the connection is kept.
     pub(super) fn keep_for_once_only(&mut self, number: ConnectionId, why: &Error) -> bool {
-        let state = self.connections.get_mut(&number).and_then(|kept| kept.state.as_mut());
-        let state = state.filter(|state| {
+        let Some(connection) = self.connections.get_mut(&number) else { return false };
+        let state = connection.state.as_mut().filter(|state| {
             state.why_ended().is_none()
                 && state.unusable_reason().is_some_and(UnusableReason::keeps_subscription)
         });
         let Some(others) = state.and_then(ConnectionState::abandon_all_but_once_only) else {
             return false;
         };
+        connection.is_kept = true;
         for sent in others {
             if let Sent::Request(request) = sent {
                 let reply = Err(why.clone());

@@ -229,7 +229,8 @@ fn a_request_that_is_not_retried_is_awaited_on_a_replaced_connection() {
     let mut driver = TestDriver::new("redis://h:1");
     driver.connect();
     driver.advance(1);
-    driver.stalled = Some(driver.open[0]);
+    let stalled = driver.open[0];
+    driver.stalled = Some(stalled);
     let claim = Claim::new("a".into(), Token::from_bits(1), 10_000, "".into());
     let retried = Request::Attempt { claim: claim.into(), queue: false };
     for (id, request) in [(100, retried), (101, Request::ForceRelease { name: "b".into() })] {
@@ -243,6 +244,17 @@ fn a_request_that_is_not_retried_is_awaited_on_a_replaced_connection() {
         driver.events.iter().any(|it| matches!(it, Event::Response { id, .. } if *id == request))
     };
     assert_eq!([100, 101].map(has_ended), [true, false], "{:?}", driver.events);
+
+    // The server runs the abandoned attempt after all. That is reported before the awaited reply.
+    driver.events.clear();
+    driver.client.handle(Input::Received(stalled, b":0\r\n:0\r\n"), driver.now);
+    driver.settle();
+    let late = Signal::LateAttempts(Scope::Server(ServerId::ONLY));
+    assert!(
+        matches!(&driver.events[..], [Event::Signal(first), Event::Response { id: 101, .. }, ..] if *first == late),
+        "{:?}",
+        driver.events
+    );
 }
 
 #[test]
