@@ -681,13 +681,9 @@ impl Servers {
         if let Some(why) = &unusable {
             self.handle_spare_break(server, number, why, now);
         }
-        // The next shared connection may lead to another server, so no other connection outlasts
-        // this one.
         if let (Some(link), Some(why)) = (link, &unusable) {
             let how = reason.map_or(Closing::Finish, super::lane::closing_for);
-            self.end_lanes(server, &LaneEnd { why: why.clone(), how });
-            self.end_replication(server, now);
-            self.end_spare(link.spare, now);
+            self.end_side_connections(server, link, &LaneEnd { why: why.clone(), how }, now);
         }
         if let Some(link) = link.filter(|_| retires) {
             self.retire(server, link, now);
@@ -737,6 +733,14 @@ impl Servers {
         self.remove_if_unawaited(number);
         self.handle_replication_break(number, &why, now);
         self.handle_opening_break(server, number, &why, now);
+    }
+
+    /// Ends the lanes, the connections for replicas and the spare of a lost link. The next shared
+    /// connection may lead to another server, so none of them may outlast this one.
+    fn end_side_connections(&mut self, server: ServerId, link: Link, end: &LaneEnd, now: Moment) {
+        self.end_lanes(server, end);
+        self.end_replication(server, now);
+        self.end_spare(link.spare, now);
     }
 
     /// Removes an unusable connection once no caller waits for a reply on it.
