@@ -18,6 +18,10 @@ fn run(mut command: Command, name: &str, limit: Duration) {
     let (server, folder) = (TestServer::start(), create_dir());
     let log = File::create(folder.join("log")).unwrap();
     command.env("FENCELOCK_URL", server.url()).stdout(log.try_clone().unwrap()).stderr(log);
+    // This program injects hundreds of panics, and each backtrace would take hundreds of writes.
+    if name == "every" {
+        command.env("RUST_BACKTRACE", "0");
+    }
     let (mut child, begun) = (start_child(command).unwrap(), Instant::now());
     while child.try_wait().unwrap().is_none() && begun.elapsed() < limit {
         std::thread::sleep(Duration::from_millis(10));
