@@ -171,7 +171,7 @@ pub(super) struct ProcessEnd {
 impl ProcessEnd {
     /// Begins to wait; `None` if the process can't be opened.
     pub(super) fn watch(pid: i32) -> Option<Self> {
-        unsafe extern "system" fn notify(ended: *mut c_void, _timed_out: bool) {
+        unsafe extern "system" fn notify(ended: *mut c_void, _timed_out: u8) {
             // SAFETY: the pointer is `ProcessEnd::ended`, which is dropped only after this call.
             unsafe { &*ended.cast::<Notify>() }.notify_one();
         }
