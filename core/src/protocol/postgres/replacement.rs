@@ -32,25 +32,28 @@ pub(super) fn delay(time_of_call: Duration) -> Duration {
     (time_of_call / 4).max(MIN_SILENCE)
 }
 
-/// Returns a new connection if the silent one, which has this `session`, counts as dead. Otherwise
-/// it never returns. The caller drops the future when the silent connection replies.
+/// Returns a new connection once the silent one, which has this `session`, counts as dead. The
+/// caller drops the future when the silent connection replies.
 pub(super) async fn open(
     context: &LinkContext,
     listens: bool,
     session: Option<&str>,
 ) -> (Connection, ConnectionInfo) {
+    let mut pause = MIN_SILENCE;
     loop {
         if let Ok((mut connection, info)) = opening::open(context, listens).await {
             match has_slow_call(&mut connection, session).await {
                 Ok(false) => return (connection, info),
+                // The slow call may be another client's, or its reply may get lost, so the check is
+                // repeated. The pause grows, as each check costs a slow server a login.
                 Ok(true) => {
                     connection.close();
-                    return std::future::pending().await;
+                    pause *= 2;
                 }
                 Err(_) => {}
             }
         }
-        sleep(MIN_SILENCE).await;
+        sleep(pause).await;
     }
 }
 

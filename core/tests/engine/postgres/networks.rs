@@ -14,7 +14,7 @@ use fencelock_testserver::TestBouncer;
 use super::extensions::{abandoned, extend};
 use super::releases::release_together;
 use super::{Stage, await_waiters, eventually};
-use crate::common::{HANG_LIMIT, LONG_TTL, RENEWED_TTL, patient};
+use crate::common::{HANG_LIMIT, LONG_TTL, RENEWED_TTL, await_return, patient};
 use crate::either::{self, Kind};
 use crate::several::{held, set};
 
@@ -22,13 +22,15 @@ use crate::several::{held, set};
 #[derive(Default)]
 struct Network {
     opened: AtomicUsize,
+    /// How many connections their client has closed.
+    closed: AtomicUsize,
     /// Whether new connections are closed at once.
     is_full: AtomicBool,
     /// Connections with a smaller number pass nothing on, and stay open.
     silent_below: AtomicUsize,
     /// How many more replies to drop. Each drop also closes its connection.
     losses: AtomicUsize,
-    /// How many requests have named the lock [`COUNTED`].
+    /// How many requests have named a lock that begins with [`COUNTED`], also in silence.
     requests: AtomicUsize,
 }
 
@@ -69,13 +71,13 @@ impl Network {
     fn pass(&self, number: usize, mut from: TcpStream, mut to: TcpStream, answers: bool) {
         let mut bytes = [0; 8192];
         while let Ok(count @ 1..) = from.read(&mut bytes) {
-            if number < self.silent_below.load(SeqCst) {
-                // Leak the sockets, so that neither side sees the connection close.
-                return std::mem::forget((from, to));
-            }
             if !answers {
                 let text = String::from_utf8_lossy(&bytes[..count]);
                 self.requests.fetch_add(text.matches(COUNTED).count(), SeqCst);
+            }
+            if number < self.silent_below.load(SeqCst) {
+                // Leak the sockets, so that neither side sees the connection close.
+                return std::mem::forget((from, to));
             }
             let loses =
                 || self.losses.try_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
@@ -83,6 +85,7 @@ impl Network {
                 break;
             }
         }
+        self.closed.fetch_add(usize::from(!answers), SeqCst);
         let _ = (from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
     }
 
@@ -98,16 +101,19 @@ fn a_lease_outlives_silent_connections_however_long_the_response_timeout() {
     let outlive = |port: u16| {
         let options = ClientOptions::new().response_timeout(Duration::from_secs(3600));
         let (network, client) = Network::before_port(port, options);
-        let held = client.lock(port.to_string()).ttl(RENEWED_TTL).acquire().unwrap();
+        let name = format!("{COUNTED}-{port}");
+        // Noticing the silence takes half of the TTL. The other half must suffice for a login.
+        let held = client.lock(&name).ttl(RENEWED_TTL * 2).acquire().unwrap();
         network.fall_silent();
-        eventually("a spare and a new connection", || network.opened.load(SeqCst) >= 3);
-        // The call is repeated if it was sent on the first connection.
+        // The oldest call decides how soon a connection is replaced, so the renewal goes first.
+        let requests = network.requests.load(SeqCst);
+        eventually("a renewal is sent", || network.requests.load(SeqCst) > requests);
         eventually("the new connection serves calls", || client.inspect("a").is_ok());
-        // Now the spare connection falls silent, too.
         held.renew().unwrap();
+        // Now the spare connection falls silent, too.
         network.fall_silent();
         let (mut session, query) =
-            (stage.session(), format!("SELECT until FROM fencelock.lock WHERE name = '{port}'"));
+            (stage.session(), format!("SELECT until FROM fencelock.lock WHERE name = '{name}'"));
         let until = session.number(&query);
         eventually("the lease is renewed", || session.number(&query) > until);
         held.release().unwrap();
@@ -116,6 +122,33 @@ fn a_lease_outlives_silent_connections_however_long_the_response_timeout() {
         scope.spawn(|| outlive(stage.server.port()));
         outlive(bouncer.port());
     });
+}
+
+#[test]
+fn a_silent_connection_is_replaced_once_the_slow_call_on_the_server_has_ended() {
+    let stage = Stage::new();
+    let bouncer = TestBouncer::start(&stage.server, "transaction");
+    let options = ClientOptions::new().response_timeout(Duration::from_secs(3600));
+    let (network, client) = Network::before_port(bouncer.port(), options.clone());
+    let mut session = stage.session();
+    session.run(
+        "CREATE OR REPLACE FUNCTION fencelock.force_release(l text) RETURNS boolean
+         LANGUAGE sql AS 'SELECT true FROM pg_sleep(3600)'",
+    );
+    // Behind a pooler, a client can't tell another client's slow call from its own.
+    let other = Client::connect_with(&stage.server.url(), options).unwrap();
+    thread::spawn(move || other.force_release("b"));
+    let slow = "FROM pg_stat_activity WHERE wait_event = 'PgSleep' \
+        AND query_start < clock_timestamp() - interval '500 ms'";
+    eventually("a call is slow", || session.number(&format!("SELECT count(*) {slow}")) == 1);
+
+    let held = client.lock("a").ttl(RENEWED_TTL * 2).acquire().unwrap();
+    network.fall_silent();
+    let closed = network.closed.load(SeqCst);
+    eventually("a replacement is dismissed", || network.closed.load(SeqCst) > closed);
+    session.run(&format!("SELECT pg_terminate_backend(pid) {slow}"));
+    await_return(move || eventually("calls are served", || client.inspect("a").is_ok()));
+    held.release().unwrap();
 }
 
 #[test]
