@@ -1,9 +1,9 @@
 //! Decides which of a client's callers gets a lingering lock, and when the client releases it. The
 //! methods take the time, and return [`LingerEffect`]s for the machine to apply.
 //!
-//! The client's own lease on the lock is the *outer* lease. Callers hold it one after another, each with its
-//! own fence. The fences come from the server: a [`FenceRefresh`] reports the server's clock, and
-//! all numbers since the previous refresh belong to the client, because it held the lock
+//! The client's own lease on the lock is the *outer* lease. Callers hold it one after another, each
+//! with its own fence. The fences come from the server: a [`FenceRefresh`] reports the server's
+//! clock, and all numbers since the previous refresh belong to the client, because it held the lock
 //! throughout.
 
 use std::collections::{BTreeSet, VecDeque};

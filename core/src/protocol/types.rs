@@ -352,7 +352,7 @@ pub enum Signal {
         reason: LossReason,
     },
     /// A replaced connection that was kept open has been read for the last time. The server may just
-    /// have run attempts on it whose claims were cancelled long ago: cancel those again.
+    /// have run attempts on it whose claims were already cancelled: cancel those again.
     LateAttempts(Scope),
     /// This listener is not notified of grants any more.
     ListenerLost(ListenerId),

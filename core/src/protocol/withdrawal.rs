@@ -88,14 +88,18 @@ impl Withdrawal {
         Self { ttl, is_waiter: true, step: Step::first_repeat(ttl, now) }
     }
 
-    /// Begins again with a cancel at `now`, if the withdrawal only waits to repeat an earlier one.
-    /// Returns whether it has.
+    /// Begins again with a cancel at `now`, if the withdrawal guards against a request in flight.
+    /// Returns whether it has. A first cancel that is due later stays there: the holder of a lost
+    /// lease may still be at work.
     pub(crate) fn restart(&mut self, now: Moment) -> bool {
-        let is_repeating = matches!(self.step, Step::Repeat { .. });
-        if is_repeating {
-            self.step = Self::new(self.ttl, true, now).step;
+        match self.step {
+            Step::First { at, straggling, .. } => straggling && at <= now,
+            Step::Repeat { .. } => {
+                self.step = Self::new(self.ttl, true, now).step;
+                true
+            }
+            Step::Done => false,
         }
-        is_repeating
     }
 
     /// Returns when to send the next cancel; `None` if the withdrawal is finished.

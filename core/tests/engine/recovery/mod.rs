@@ -9,6 +9,7 @@
 
 mod clients;
 mod host;
+mod late_acquires;
 mod relay;
 
 use std::cell::RefCell;

@@ -64,3 +64,29 @@ fn a_late_attempt_is_cancelled_at_once_and_a_close_waits_for_that() {
     stage.run_due();
     assert!(matches!(stage.outcome(), Some(Event::Done { call: CALL })));
 }
+
+#[test]
+fn a_cancel_in_flight_is_repeated_at_once_after_a_late_attempt() {
+    let mut stage = Stage::new(5 * SECOND, ExpirySupport::Lease);
+    let claim = Claim::new("a".into(), Token::from_bits(1), 12_000, "".into());
+    stage.machine.withdraw(claim.into(), true, START);
+    let [overtaken] = stage.requests();
+    stage.signal(Signal::LateAttempts(Scope::All));
+    stage.machine.close(CALL, Duration::ZERO, START);
+
+    stage.respond(&overtaken, Response::Done);
+    let [again] = stage.requests();
+    assert!(stage.outcome().is_none());
+    stage.respond(&again, Response::Done);
+    stage.run_due();
+    assert!(matches!(stage.outcome(), Some(Event::Done { call: CALL })));
+}
+
+#[test]
+fn a_late_attempt_does_not_hasten_a_first_cancel_that_is_due_later() {
+    let mut stage = Stage::new(5 * SECOND, ExpirySupport::Lease);
+    let claim = Claim::new("a".into(), Token::from_bits(1), 12_000, "".into());
+    stage.machine.withdraw(claim.into(), true, START + TTL);
+    stage.signal(Signal::LateAttempts(Scope::All));
+    let [] = stage.requests();
+}
