@@ -37,8 +37,9 @@ pub(crate) fn parse_password_file(
         ));
     }
     let FileText { text, is_malformed } = file_text::decode(&bytes);
-    if is_malformed {
-        return Err(failed("is not valid UTF-8".to_owned(), "save it as UTF-8"));
+    // UTF-16 without a byte order mark passes for UTF-8 that is full of NULs.
+    if is_malformed || text.contains('\0') {
+        return Err(failed("is not text in UTF-8".to_owned(), "save it as UTF-8"));
     }
     let text = text.trim_end_matches(['\r', '\n']);
     if text.is_empty() || text.contains('\n') && text.trim().is_empty() {
@@ -89,6 +90,13 @@ mod tests {
         }
         assert_eq!(read(b"  \n").unwrap(), "  ");
         assert!(read(b" \n \n").unwrap_err().to_string().contains("is empty"));
+    }
+
+    #[test]
+    fn utf_16_without_a_byte_order_mark_is_rejected_for_its_encoding() {
+        for bytes in [b"p\0w\0".as_slice(), b"p\0\r\0\n\0", b"\0p\0\n"] {
+            assert!(read(bytes).unwrap_err().to_string().contains("save it as UTF-8"));
+        }
     }
 
     #[test]

@@ -238,7 +238,7 @@ pub(super) fn parse(url: &str) -> Result<RedisUrl> {
     if has_stray_space(rest) {
         return Err(Error::invalid(
             "the URL has a space in it",
-            "remove it (a space in a password is written as %20)",
+            "remove it (a space in a password or a path is written as %20)",
         ));
     }
     // Lettuce names the Sentinels' group after the #.
