@@ -151,7 +151,11 @@ cargo_native() {
 }
 native_folder() { echo "${FENCELOCK_PREBUILT:-$CARGO_TARGET_DIR/$(rustc --print host-tuple)/${FENCELOCK_PROFILE/#dev/debug}}"; }
 
-has_wasm_target() { [[ -d "$(rustc --print sysroot)/lib/rustlib/wasm32-unknown-unknown" ]]; }
+# Installs Rust's standard library for a target, if it is missing.
+use_rust_for() {
+    [[ -d "$(rustc --print sysroot)/lib/rustlib/$1" ]] || rustup target add "$1" >&2 ||
+        fail "no Rust for $1; run: rustup target add $1"
+}
 
 # Makes Go relink when the C library has changed, which its build cache does not notice.
 have_go_link_anew() {

@@ -14,7 +14,7 @@ go=bindings/go/internal/module/module.go
     "$(sha256 -c "$sources" 2>/dev/null | sed -n 's/: FAILED.*//p' | xargs)"
 
 scripts/setup/setup.sh rust go
-has_wasm_target || rustup target add wasm32-unknown-unknown
+use_rust_for wasm32-unknown-unknown
 # The stack needs little, and each client has its memory for itself. Panics name files without this machine's folders.
 export CARGO_TARGET_WASM32_UNKNOWN_UNKNOWN_RUSTFLAGS="-C link-arg=-zstack-size=131072 \
     --remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}/registry/src= --remap-path-prefix=$ROOT="

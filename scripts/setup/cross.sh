@@ -8,12 +8,6 @@ GLIBC=2.28
 # use_linker TARGET LINKER: sets cargo's linker for a target.
 use_linker() { export "CARGO_TARGET_$(tr a-z- A-Z_ <<<"$1")_LINKER=$2"; }
 
-# Installs Rust's standard library for a target, if it is missing.
-use_rust_for() {
-    [[ -d "$(rustc --print sysroot)/lib/rustlib/$1" ]] || rustup target add "$1" >&2 ||
-        fail "no Rust for $1; run: rustup target add $1"
-}
-
 # Puts maturin, zig and cargo-zigbuild on the PATH.
 use_dist_tools() {
     local tools="$CARGO_TARGET_DIR/dist-tools" list="$ROOT/scripts/release/requirements-dist.lock"

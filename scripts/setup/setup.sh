@@ -114,7 +114,7 @@ set_up_format_rust() {
 set_up_lint_rust() {
     set_up_rust
     cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
-    has_wasm_target || rustup target add wasm32-unknown-unknown
+    use_rust_for wasm32-unknown-unknown
 }
 
 set_up_all() {
