@@ -246,7 +246,7 @@ impl Caller {
         let is_fragile = profile.waits_for_replicas || profile.handover == Handover::Watch;
         let waiting = Waiting {
             lock,
-            is_exclusive: task.access(0) == Access::Exclusive,
+            access: task.access(0),
             began: cx.io.now,
             until: cx.io.now.saturating_add(time),
             tolerated_outage: if is_fragile {
@@ -284,6 +284,11 @@ impl Caller {
 
     pub(crate) fn lock_name(&self) -> Rc<str> {
         self.task.as_ref().map_or_else(|| "".into(), |(task, _)| lock_names(task).remove(0))
+    }
+
+    /// How the task in progress uses its locks. A slot's number has no meaning here.
+    fn access(&self) -> Access {
+        self.task.as_ref().map_or(Access::Exclusive, |(task, _)| task.access(0))
     }
 
     fn handle_result(&mut self, call: Call, process: &mut Process, cx: &mut Context<'_>) {
@@ -540,14 +545,14 @@ impl Caller {
         if let (Step::MarkDone, Some(call), [Lease { lock, is_lost: false, .. }]) =
             (self.step, &mut self.call, &self.leases[..])
         {
-            let subject = Subject { client: self.id.client, lock, shard: None };
+            let subject = Subject::new(self.id.client, lock, Access::Exclusive);
             if cx.io.disturbances.affecting(subject, now, now).count() > 0 {
                 call.deadline = call.deadline.max(now + RESPONSE_TIMEOUT + SLACK);
             }
         }
         // A periodic job makes its attempt at the end of a recovery pause.
         if let (Step::Acquire, Some(_), Some(call)) = (self.step, self.period(), &mut self.call) {
-            let subject = Subject { client: self.id.client, lock: crate::timers::JOB, shard: None };
+            let subject = Subject::new(self.id.client, crate::timers::JOB, Access::Exclusive);
             for pause in cx.io.disturbances.affecting(subject, self.called, now) {
                 if pause.delays_jobs {
                     call.deadline = call.deadline.max(pause.until + RESPONSE_TIMEOUT * 3 + SLACK);
@@ -558,7 +563,7 @@ impl Caller {
         if let (Step::Acquire, Some((task, _)), Some(call)) =
             (self.step, &self.task, &mut self.call)
         {
-            let subject = Subject { client: self.id.client, lock: &task.names[0], shard: None };
+            let subject = Subject::new(self.id.client, &task.names[0], task.access(0));
             let requests = u32::try_from(task.names.len()).unwrap_or(1) + u32::from(task.is_job());
             for pause in cx.io.disturbances.affecting(subject, self.called, now) {
                 if pause.delays_acquires && pause.until <= now + AWAITED_PAUSE + SLACK {
@@ -574,7 +579,7 @@ impl Caller {
             && let (Wait::For(time), Some(_)) = (task.wait, task.settings.expiry)
             && task.names.len() > 1
         {
-            let subject = Subject { client: self.id.client, lock: &task.names[0], shard: None };
+            let subject = Subject::new(self.id.client, &task.names[0], task.access(0));
             if cx.io.disturbances.affecting(subject, *began + time, now).count() > 0 {
                 let requests = u32::try_from(task.names.len()).unwrap_or(1);
                 let timeout = RESPONSE_TIMEOUT.min(task.ttl);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::history::Access;
 use crate::ms;
 
 /// How long a fault may affect a client after its end: a connection attempt that began during the
@@ -29,6 +30,8 @@ pub struct Disturbance {
     pub shard: Option<usize>,
     /// The only lock that is affected.
     pub lock: Option<String>,
+    /// Whether only read locks and semaphore slots are affected, and the calls for them.
+    pub spares_exclusive: bool,
     /// How long requests may go without a useful response.
     pub outage: Duration,
     /// Whether a request may fail even if there is no `outage`, and is then retried after a pause.
@@ -113,6 +116,15 @@ pub(crate) struct Subject<'a> {
     pub(crate) lock: &'a str,
     /// `None` if the lock may depend on any shard.
     pub(crate) shard: Option<usize>,
+    /// How the client holds the lock, or asks for it. A slot's number has no meaning here.
+    pub(crate) access: Access,
+}
+
+impl<'a> Subject<'a> {
+    /// A use of a lock that may depend on any shard.
+    pub(crate) fn new(client: usize, lock: &'a str, access: Access) -> Self {
+        Self { client, lock, shard: None, access }
+    }
 }
 
 /// The disturbances of a run so far.
@@ -140,6 +152,7 @@ impl Disturbances {
                 && one.client.is_none_or(|client| client == subject.client)
                 && one.lock.as_ref().is_none_or(|lock| lock == subject.lock)
                 && one.shard.zip(subject.shard).is_none_or(|(one, other)| one == other)
+                && !(one.spares_exclusive && subject.access == Access::Exclusive)
         })
     }
 

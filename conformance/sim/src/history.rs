@@ -84,7 +84,7 @@ pub(crate) struct Holding {
 
 impl Holding {
     pub(crate) fn subject(&self) -> Subject<'_> {
-        Subject { client: self.caller.client, lock: &self.lock, shard: self.shard }
+        Subject { shard: self.shard, ..Subject::new(self.caller.client, &self.lock, self.access) }
     }
 
     /// Separates the lease from its caller, who can no longer be notified.
@@ -143,7 +143,8 @@ impl Holding {
 #[derive(Clone, Debug)]
 pub(crate) struct Waiting {
     pub(crate) lock: Rc<str>,
-    pub(crate) is_exclusive: bool,
+    /// A slot's number has no meaning here.
+    pub(crate) access: Access,
     pub(crate) began: Duration,
     /// When the wait may time out.
     pub(crate) until: Duration,
@@ -294,7 +295,7 @@ impl History {
     /// Whether the servers may lack a finished tick's marker because of a fault since a moment.
     fn may_lack_marker(&self, job: &FinishedJob, lock: &str, since: Duration, io: &Io) -> bool {
         // The marker may be on another shard than the job's lock.
-        let subject = Subject { client: job.client, lock, shard: None };
+        let subject = Subject::new(job.client, lock, Access::Exclusive);
         let is_replaced_by = |time: Duration| {
             self.markings.iter().any(|(client, other, at)| {
                 // A call that has begun earlier can end later.
@@ -416,7 +417,7 @@ impl History {
 
     fn check_order(&self, io: &mut Io, new: &Holding) {
         let was_passed = |(caller, waiter): &(&CallerId, &Waiting)| {
-            let subject = Subject { client: caller.client, ..new.subject() };
+            let subject = Subject { client: caller.client, access: waiter.access, ..new.subject() };
             let (faults, now) = (&io.disturbances, io.now);
             // A new client asks the node in its URL first, whichever shard has the lock.
             let joining = Subject { shard: None, ..subject };
@@ -431,7 +432,7 @@ impl History {
             let from = from.unwrap_or_default().max(waiter.began);
             let forgets = |one: &Disturbance| one.forgets_places || one.undoes_writes;
             waiter.lock == new.lock
-                && (waiter.is_exclusive || new.access == Access::Exclusive)
+                && (waiter.access == Access::Exclusive || new.access == Access::Exclusive)
                 && placed < new.began
                 && now < waiter.until
                 && faults.affecting(joining, waiter.began, waiter.began + HEAD_START).count() == 0

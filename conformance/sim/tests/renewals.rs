@@ -1,9 +1,10 @@
 //! Renewals that must come in time despite a fault. On real servers, a stall could take that time.
 
-use fencelock_sim::Feature;
 use fencelock_sim::passwords::ROTATION;
+use fencelock_sim::{Feature, Rule};
 
 use crate::directed::{assert_no_rule_is_broken, plans};
+use crate::planted::{Bug, assert_finds};
 
 #[test]
 fn a_hung_leader_costs_no_lease() {
@@ -38,4 +39,30 @@ fn a_renewal_that_two_rotations_fail_is_retried_in_time() {
     let plans = plans("cluster", &features, &[(ROTATION, 1), (ROTATION, 1)]);
     let with_replicas = plans.skip(50).filter(|plan| plan.to_string().contains("min_"));
     assert_no_rule_is_broken(with_replicas.take(10));
+}
+
+/// Moves that outlast the TTLs.
+const SLOW_MOVES: &[(&str, u64)] = &[("move-slot", 12)];
+
+#[test]
+fn a_lease_that_waits_for_replicas_is_renewed_while_its_slot_moves() {
+    let plans = plans("cluster", &[Feature::Election], SLOW_MOVES);
+    assert_no_rule_is_broken(plans.filter(|plan| plan.to_string().contains("min_")).take(12));
+}
+
+#[test]
+fn finds_a_writer_that_is_not_renewed_while_its_slot_moves() {
+    let refusal = "return KEYS[1] == 'catalog' and redis.error_reply('TRYAGAIN') or 1";
+    // With a recovery pause, some holds outlast their TTL.
+    let plans = plans("cluster", &[Feature::Readers, Feature::RecoveryPause], SLOW_MOVES);
+    assert_finds(Bug::Script("extend_key", "return 1", refusal), Rule::LeaseIsKept, plans);
+}
+
+#[test]
+fn finds_an_exclusive_set_that_is_not_renewed_while_its_slot_moves() {
+    let refusal = "return KEYS[1] == 'box{alpha}' and redis.error_reply('TRYAGAIN') or 1";
+    // With a recovery pause, some holds outlast their TTL.
+    let features = [Feature::Sets, Feature::Readers, Feature::RecoveryPause];
+    let plans = plans("cluster", &features, SLOW_MOVES);
+    assert_finds(Bug::Script("extend_key", "return 1", refusal), Rule::LeaseIsKept, plans);
 }

@@ -9,6 +9,7 @@ use super::{Caller, Step};
 use crate::defect::Defect;
 use crate::disturbance::Subject;
 use crate::extras::LONG_OUTAGE;
+use crate::history::Access;
 use crate::host::Process;
 use crate::ms;
 use crate::plan::WORK_TIME;
@@ -103,7 +104,7 @@ impl Caller {
     }
 
     fn is_watch_disturbed(&self, from: Duration, cx: &Context<'_>) -> bool {
-        let subject = Subject { client: self.id.client, lock: ELECTION, shard: None };
+        let subject = Subject::new(self.id.client, ELECTION, Access::Exclusive);
         cx.io.disturbances.affecting(subject, from, cx.io.now).count() > 0
     }
 
@@ -162,7 +163,7 @@ impl Caller {
         // A paused client notices the outage late.
         let is_paused = cx.plan.has_fault("pause-client", Duration::ZERO, WORK_TIME);
         // In a recovery pause of Redis, a client sends no acquire, so it notices the outage late.
-        let subject = Subject { client: self.id.client, lock: ELECTION, shard: None };
+        let subject = Subject::new(self.id.client, ELECTION, Access::Exclusive);
         let mut faults = cx.io.disturbances.affecting(subject, cx.io.now, cx.io.now);
         // Only the server ends the default pause, so that lasts if the outage has begun in it.
         let has_outage_until = |end| cx.plan.has_fault(LONG_OUTAGE, Duration::ZERO, end + PROMPT);

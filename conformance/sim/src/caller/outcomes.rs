@@ -40,7 +40,7 @@ impl Caller {
         let Some((task, began)) = &self.task else { return };
         let lock = self.lock_name();
         // An acquire of a job's lock or of several locks may need any shard.
-        let subject = Subject { client: self.id.client, lock: &lock, shard: None };
+        let subject = Subject::new(self.id.client, &lock, self.access());
         let since = if self.step == Step::Acquire { *began } else { self.called };
         let is_disturbed = (cx.io.disturbances.affecting(subject, since, cx.io.now))
             .any(|one| !(one.spares_releases && self.step == Step::Release));
@@ -146,7 +146,7 @@ impl Caller {
         cx: &mut Context<'_>,
     ) {
         let (lock, now) = (self.lock_name(), cx.io.now);
-        let subject = Subject { client: self.id.client, lock: &lock, shard: None };
+        let subject = Subject::new(self.id.client, &lock, self.access());
         let spare = if cx.profile.waits_for_replicas { REPLICATION_TIME } else { Duration::ZERO };
         let is_early = match task.wait {
             _ if !error.is_retryable() && error.kind() != ErrorKind::AcquireTimeout => false,
@@ -180,7 +180,7 @@ impl Caller {
         let (lock, now) = (self.lock_name(), cx.io.now);
         // An open transaction delays an adoption.
         let waits = task.wait != Wait::Try || self.role == Role::Adopter;
-        let subject = Subject { client: self.id.client, lock: &lock, shard: None };
+        let subject = Subject::new(self.id.client, &lock, self.access());
         if self.called + PROMPT < now
             && !(self.step == Step::Acquire && waits)
             && cx.io.disturbances.affecting(subject, self.called, now).count() == 0
@@ -213,7 +213,7 @@ impl Caller {
     /// Checks the result of a call that has not failed.
     pub(super) fn check_result(&self, result: &Event, cx: &mut Context<'_>) {
         let (lock, now) = (self.lock_name(), cx.io.now);
-        let subject = Subject { client: self.id.client, lock: &lock, shard: None };
+        let subject = Subject::new(self.id.client, &lock, self.access());
         let faults = cx.io.disturbances.affecting(subject, self.called, now);
         let (is_calm, has_old_primary) =
             (faults.clone().count() == 0, faults.clone().any(|one| one.undoes_writes));

@@ -304,13 +304,13 @@ impl Redis {
                 ..Disturbance::outage(now, length)
             });
         }
-        let may_have_sharers = matches!(lock, "catalog" | "pool")
-            || self.has_sets_of_readers && SET_LOCKS.contains(&lock);
-        if self.settings.has_min_replicas || may_have_sharers {
-            let lasting =
-                Disturbance { outage: length + BACKOFF, ..Disturbance::outage(now, length) };
-            io.disturb(Disturbance { lock: Some(lock.to_owned()), ..lasting });
-        }
+        // Only an exclusive lease can be renewed by its key alone, while the keys are on two nodes.
+        io.disturb(Disturbance {
+            lock: Some(lock.to_owned()),
+            spares_exclusive: true,
+            outage: length + BACKOFF,
+            ..Disturbance::outage(now, length)
+        });
     }
 
     /// Deletes one key of a lock, as an operator or the policy `allkeys-lru` might.

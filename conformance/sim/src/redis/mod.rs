@@ -100,8 +100,6 @@ pub struct Redis {
     has_info: bool,
     /// Whether the servers have the policy `volatile-lru`.
     may_evict: bool,
-    /// Whether callers also take the locks of a set as readers.
-    has_sets_of_readers: bool,
     /// The locks whose slots have moved, each with the end of its move.
     moved_locks: Vec<(&'static str, Duration)>,
 }
@@ -235,7 +233,6 @@ impl Redis {
             pause: Pause::default(),
             has_info: true,
             may_evict: false,
-            has_sets_of_readers: false,
             moved_locks: Vec::new(),
         }
     }
@@ -386,8 +383,6 @@ impl Deployment for Redis {
         self.pause = Pause::new(features);
         self.has_info = !features.contains(&Feature::NoInfo);
         self.may_evict = features.contains(&Feature::Eviction);
-        self.has_sets_of_readers =
-            features.contains(&Feature::Sets) && features.contains(&Feature::Readers);
         if features.contains(&Feature::FirstPause) {
             self.servers.iter_mut().for_each(Server::forget_scripts);
         }

@@ -11,6 +11,7 @@ use super::scripts::pause_hash;
 use super::{Redis, State};
 use crate::deployment::Deployment;
 use crate::disturbance::{Disturbance, Subject};
+use crate::history::Access;
 use crate::io::Io;
 use crate::ms;
 use crate::network::{NodeId, SocketId};
@@ -125,7 +126,7 @@ impl Redis {
         let mut listeners = Vec::new();
         for (&id, session) in self.sessions.iter().filter(|(_, session)| session.node == node) {
             let client = io.network.socket(id).client;
-            let subject = Subject { client, lock: "", shard: None };
+            let subject = Subject::new(client, "", Access::Exclusive);
             let mut faults = io.disturbances.affecting(subject, io.now, io.now);
             if faults.all(|one| one.outage.is_zero() && !one.pauses_grants) {
                 let channels = session.channels.iter().chain(&session.shard_channels);

@@ -66,7 +66,7 @@ pub(crate) struct Acquire {
 impl Acquire {
     /// Joining a queue may need any shard, so a fault of each one counts.
     pub(super) fn subject<'a>(&self, lock: &'a str) -> Subject<'a> {
-        Subject { client: self.caller.client, lock, shard: None }
+        Subject::new(self.caller.client, lock, self.access)
     }
 
     pub(super) fn wants(&self, lock: &str) -> bool {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::deployment::{Entry, Handover};
 use crate::disturbance::{Disturbance, Subject};
-use crate::history::CallerId;
+use crate::history::{Access, CallerId};
 use crate::ms;
 use crate::timers::{JOB, MARKER};
 use crate::violation::Rule;
@@ -87,7 +87,7 @@ fn may_have_lost(since: Duration, cx: &Context<'_>) -> bool {
 
 /// Whether a fault since a moment may have cost a run its lease or its marker for good.
 fn may_have_cost(run: &Run, since: Duration, cx: &Context<'_>) -> bool {
-    let subject = Subject { client: run.caller.client, lock: JOB, shard: None };
+    let subject = Subject::new(run.caller.client, JOB, Access::Exclusive);
     has_fault(since, cx, |one| cx.history.may_cost_marker(one, (subject, run.call.began), cx.io))
 }
 
