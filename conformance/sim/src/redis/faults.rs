@@ -285,6 +285,9 @@ impl Redis {
         self.timers.push((until, Timer::EndMove));
         // Any request may wait for the new map. Only exclusive leases are renewed during the move.
         io.disturb(Disturbance { outage: ms(300), ..Disturbance::outage(now, length) });
+        if slot != slot_of(lock) {
+            return;
+        }
         let moved = if lock == SET_LOCKS[0] { &SET_LOCKS[..] } else { &[lock] };
         for lock in moved {
             self.disturb_moved_lock(io, lock, length);
