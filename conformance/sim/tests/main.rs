@@ -77,6 +77,7 @@ const REGRESSIONS: &[(&str, u64, &str)] = &[
     ("proxy", 994_966_384, "a polling waiter whose cancel was overtaken blocked its lock for good"),
     ("proxy", 1_812_529_448, "a close left the grant of a late acquire on a kept connection"),
     ("cluster", 938_171_621, "the checks missed that a slot's move also stops a set of readers"),
+    ("cluster", 1_023_007_865, "the checks counted a snapshot's keys in another node's slot"),
     ("cluster", 24_850_647, "two broken connections made a server pass for twemproxy"),
     ("redis", 80_689_711, "a second subscribed connection left a client without the watermark"),
     ("cluster", 6191, "a rotation failed a client that had yet to ask its servers for their kind"),

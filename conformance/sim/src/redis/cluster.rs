@@ -38,6 +38,15 @@ impl Slots {
         (self.shard_of(slot), self.moving.filter(|(moving, _)| *moving == slot).map(|(_, to)| to))
     }
 
+    /// The slots that have moved, and that this shard neither has nor is importing.
+    pub(super) fn moved_elsewhere(&self, shard: usize) -> Vec<usize> {
+        let is_elsewhere = |&slot: &usize| {
+            let (owner, importer) = self.shards_of(slot);
+            owner != shard && importer != Some(shard)
+        };
+        self.moved.keys().copied().filter(is_elsewhere).collect()
+    }
+
     /// The shard of a lock whose slot has never moved.
     pub(super) fn fixed_shard_of(&self, lock: &str) -> Option<usize> {
         let slot = slot_of(lock);

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use fencelock_reference::Keyspace;
 
-use self::cluster::Slots;
+use self::cluster::{Slots, slot_of_key};
 use self::pause::{History, PAUSE, Pause, PauseKind};
 pub use self::proxy::Proxy;
 use self::replication::Shard;
@@ -442,9 +442,13 @@ impl Deployment for Redis {
         let has_history = self.pause.kind == PauseKind::Fixed;
         let marker_keys = [MARKER.to_owned(), format!("{{{MARKER}}}:fl:f")];
         for node in 0..self.servers.len() {
+            // A restart from a snapshot can restore keys of a slot that has moved away since. Redis
+            // keeps them, and no client can reach them.
+            let foreign_slots = self.slots.moved_elsewhere(self.servers[node].shard);
             let keyspace = self.keyspace(node, io.now);
             for (key, entry) in keyspace.keys() {
                 let may_stay = match entry.expires.map(|expires| expires - keyspace.now_ms()) {
+                    _ if foreign_slots.contains(&slot_of_key(key)) => true,
                     Some(_) if marker_keys.iter().any(|own| own.as_bytes() == &key[..]) => true,
                     Some(_) if key.ends_with(b"watermark:fl:w") => !has_proxy,
                     _ if key.ends_with(b"pause:fl:w") => true,
