@@ -389,3 +389,47 @@ def test_the_end_of_a_file_locks_timeout_gives_no_warning_with_libuv(
     program: Callable[[str], Program],
 ) -> None:
     assert program(LIBUV + COMMON + FILE_LOCK_TIMEOUT).end() == (0, "acquired\n")
+
+
+CALLBACK_IN_HUB = """
+client = fencelock.connect()
+lock, outcomes = client.lock(name, ttl=600), []
+
+def handle(*_):
+    try:
+        lock.acquire(timeout=1).release()
+        outcomes.append("acquired")
+    except fencelock.WouldDeadlockError as error:
+        outcomes.append("refused" if "blocks the hub" in str(error) else error)
+    except fencelock.AcquireTimeoutError:
+        outcomes.append("timed out")
+
+def call_in_hub():
+    # A signal's handler runs in the hub while all greenlets wait.
+    count = len(outcomes)
+    if "gevent" in sys.modules:
+        gevent.get_hub().loop.run_callback(handle)
+    else:
+        eventlet.hubs.get_hub().schedule_call_global(0, handle)
+    until(lambda: len(outcomes) > count)
+
+with lock:
+    call_in_hub()
+
+# This lease would expire, so only the waiting greenlet can block the callback for ever.
+held = client.lock(name, ttl=600, renew=False).acquire()
+call_in_hub()
+
+def interrupt():
+    until(lambda: client.inspect(name).waiters == 1)
+    call_in_hub()
+    held.release()
+
+together(lambda: lock.acquire().release(), interrupt)
+print(outcomes)
+"""
+
+
+@pytest.mark.server
+def test_a_callback_of_the_hub_does_not_wait_behind_a_greenlet(green: Green) -> None:
+    assert green(CALLBACK_IN_HUB).end() == (0, "['refused', 'timed out', 'refused']\n")

@@ -15,12 +15,14 @@ from typing import TYPE_CHECKING, Any
 from fencelock import _native
 from fencelock._api import _streams
 from fencelock._process import _events, _greenlets
+from fencelock._scopes import _suspended
 from fencelock._scopes._own_waits import explain_own_wait, has_acquired
 from fencelock._scopes._tracking import (
     CallerId,
     begin_scope,
     check_holder_not_blocked,
     check_not_nested,
+    deadlock_error,
     this_thread,
 )
 from fencelock._transactions import _kept
@@ -49,10 +51,12 @@ def is_needed(lock: LockBase[Any], limit: float | None) -> object:
         or _events.started_generation != _native.fork_generation()
         # This thread holds the lock, and may be about to wait for itself.
         or (
-            limit != 0
-            and (thread := this_thread.leases).by_lock.get(lock._key)
+            (thread := this_thread.leases).by_lock.get(lock._key)
+            and limit != 0
             and thread.has_held(lock._key)
         )
+        # A task of this thread waits for a lock, and this call would block its event loop.
+        or (thread.task_waits and not lock._client._is_async)
     )
 
 
@@ -92,8 +96,17 @@ def _take_new(lock: Lock, limit: float | None, caller_id: CallerId | None) -> Le
             if lease is None:
                 raise
             return lease
+    if limit != 0 and (why := _suspended.explain_deadlock(lock, hub)) is not None:
+        # The lock may be free all the same, if the other caller's request has yet to be sent.
+        if (lease := try_take(lock, None, caller_id)) is None:
+            raise deadlock_error(why, key, has_timeout=limit is not None)
+        return lease
     if hub is not None:
-        return lock._wrap_lease(hub.run(lock._native.begin_acquire, limit), caller_id)
+        entry = _suspended.greenlet_waits.add(lock)
+        try:
+            return lock._wrap_lease(hub.run(lock._native.begin_acquire, limit), caller_id)
+        finally:
+            _suspended.greenlet_waits.remove(entry)
     if may_block_holder and has_acquired(key):
         with explain_own_wait(key):
             return lock._wait(limit, caller_id)

@@ -333,6 +333,9 @@ class LockBase[LeaseT: LeaseBase](metaclass=_hints.HintedMeta):
     def _allows_many_holders(self) -> bool:
         return self.shared or self.slots is not None
 
+    def _is_renewed_indefinitely(self) -> bool:
+        return self._options.renew and self._options.max_hold is None
+
     if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
 
         def __new__(cls, client: object = None, *_name: object, **options: object) -> Self:
@@ -413,7 +416,7 @@ class LeaseBase(metaclass=_hints.HintedMeta):
 
     def _is_held_indefinitely(self) -> bool:
         """Whether the lease is held and won't expire: it is renewed, without `max_hold`."""
-        return self._lock.renew and self._lock.max_hold is None and self._native.is_held()
+        return self._lock._is_renewed_indefinitely() and self._native.is_held()
 
     def _is_in_use(self) -> bool:
         """Whether a scope of this lease may still be open."""

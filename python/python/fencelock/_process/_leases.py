@@ -30,6 +30,34 @@ _threads: set[ref[ThreadLeases]] = set()
 """Each thread's part of the table. A `WeakSet` can't be copied atomically."""
 
 
+class SuspendedWaits(dict[tuple[LockKey, bool], int]):
+    """Counts the acquires in which tasks or greenlets are suspended.
+
+    The key is the lock, and whether the acquire admits other holders. A lease that would expire is
+    left out, as it blocks nobody for ever.
+    """
+
+    __slots__ = ()
+
+    def add(self, lock: LockBase[Any]) -> tuple[LockKey, bool] | None:
+        """Counts an acquire. Pass the result to `remove` when the acquire ends."""
+        if not lock._is_renewed_indefinitely():
+            return None
+        entry = lock._key, lock._allows_many_holders()
+        self[entry] = self.get(entry, 0) + 1
+        return entry
+
+    def remove(self, entry: tuple[LockKey, bool] | None) -> None:
+        """Ends the count of an acquire, unless a fork has cleared it."""
+        if entry is not None and (count := self.pop(entry, 0)) > 1:
+            self[entry] = count - 1
+
+    def excludes(self, lock: LockBase[Any]) -> bool:
+        """Whether the grant of one of these acquires would keep `lock` from being acquired."""
+        key = lock._key
+        return (key, False) in self or (not lock._allows_many_holders() and (key, True) in self)
+
+
 class ThreadLeases:
     """The leases that one thread has acquired or entered.
 
@@ -41,15 +69,25 @@ class ThreadLeases:
             lease that the program discards is collected, and reported.
         has_task_scopes: Whether a task of this thread has ever entered a scope.
         is_secondary: Whether the thread is not the main thread, and so may outlive it.
+        task_waits: The acquires in which the thread's tasks are suspended.
         wait: The acquire in which the thread is blocked; None if there is none.
     """
 
-    __slots__ = ("__weakref__", "_prune_at", "by_lock", "has_task_scopes", "is_secondary", "wait")
+    __slots__ = (
+        "__weakref__",
+        "_prune_at",
+        "by_lock",
+        "has_task_scopes",
+        "is_secondary",
+        "task_waits",
+        "wait",
+    )
 
     def __init__(self) -> None:
         self.by_lock: dict[LockKey, set[ref[LeaseBase]]] = {}
         self.has_task_scopes = False
         self.is_secondary = threading.get_ident() != threading.main_thread().ident
+        self.task_waits = SuspendedWaits()
         self.wait: BlockingWait | None = None
         self._prune_at = PRUNE_AT
         _threads.add(ref(self, _threads.discard))

@@ -165,10 +165,17 @@ class Lock(LockBase[Lease]):
 
     async def _wait(self, limit: float | None, caller_id: CallerId | None) -> Lease:
         """Suspends this task until the engine grants the lock."""
-        # A wait without a timeout, outside the main thread, could keep the program from exiting.
-        if limit is None and this_thread.leases.is_secondary:
-            return self._wrap_lease(await _unbounded.acquire(self), caller_id)
-        return self._wrap_lease(await run_operation(self._native.begin_acquire, limit), caller_id)
+        thread = this_thread.leases
+        entry = thread.task_waits.add(self)
+        try:
+            # A secondary thread's wait without a timeout could keep the program from exiting.
+            if limit is None and thread.is_secondary:
+                native = await _unbounded.acquire(self)
+            else:
+                native = await run_operation(self._native.begin_acquire, limit)
+        finally:
+            thread.task_waits.remove(entry)
+        return self._wrap_lease(native, caller_id)
 
     async def try_acquire(self, within: Duration | None = None) -> Lease | None:
         """Acquires the lock if it is free at this moment.

@@ -1,0 +1,50 @@
+"""Detects a blocking wait behind a task or greenlet that can't run until that wait ends.
+
+The engine grants the lock to the suspended caller, and renews it. Without this check, the program
+would hang, and keep the lock from every other process.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from fencelock._process import _forks, _greenlets
+from fencelock._process._leases import SuspendedWaits, find_all_held
+from fencelock._scopes._tracking import this_thread
+
+if TYPE_CHECKING:
+    from fencelock._api._base import LockBase
+
+greenlet_waits: Final = SuspendedWaits()
+"""The acquires of all greenlets. They share one table, as each counts as a thread of its own."""
+
+
+def explain_deadlock(lock: LockBase[Any], hub: _greenlets.Hub | None) -> str | None:
+    """Returns why the caller's wait for a taken lock would never end; None if it would end."""
+    if this_thread.leases.task_waits.excludes(lock):
+        return (
+            "a task of this thread's event loop waits for it, and can't go on while this call "
+            "blocks the loop; use `fencelock.aio` in `async def`, or set a flag in a handler"
+        )
+    if hub is None and _greenlets.is_hub_callback() and _is_taken_by_greenlet(lock):
+        return (
+            "a greenlet holds it or waits for it, and can't go on while this signal handler or "
+            "callback blocks the hub; acquire it in a new greenlet"
+        )
+    return None
+
+
+def _is_taken_by_greenlet(lock: LockBase[Any]) -> bool:
+    return greenlet_waits.excludes(lock) or any(
+        lease._lock._key == lock._key
+        and lease._is_held_indefinitely()
+        and not (lock._allows_many_holders() and lease._lock._allows_many_holders())
+        for lease in find_all_held()
+    )
+
+
+@_forks.after_fork
+def _after_fork() -> None:
+    # The parent's acquires don't continue in the child.
+    greenlet_waits.clear()
+    this_thread.leases.task_waits.clear()

@@ -1,0 +1,98 @@
+"""A blocking wait is refused if it would stop a task that comes first."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from typing import Any
+
+import pytest
+
+import fencelock
+import fencelock.aio
+from conftest import HANG_LIMIT, Program, Run, eventually
+
+
+@asynccontextmanager
+async def waiting_task(url: str, name: str, **options: Any) -> AsyncIterator[None]:
+    """Queues a task for a lock that is taken. The task must get the lock after the block."""
+    async with fencelock.aio.connect(url) as client:
+
+        async def take() -> None:
+            async with client.lock(name, **options):
+                pass
+
+        task = asyncio.create_task(take())
+        async with asyncio.timeout(HANG_LIMIT):
+            while not (await client.inspect(name)).waiters:
+                assert not task.done()
+        yield
+        await asyncio.wait_for(task, HANG_LIMIT)
+
+
+@pytest.mark.parametrize(("task_reads", "call_reads"), [(0, 0), (0, 1), (1, 0)])
+def test_a_blocking_wait_behind_a_task_of_its_thread_is_refused(
+    run: Run, client: fencelock.Client, url: str, name: str, task_reads: int, call_reads: int
+) -> None:
+    blocking = client.lock(name, shared=bool(call_reads))
+
+    async def main() -> None:
+        held = client.lock(name).acquire()
+        async with waiting_task(url, name, shared=bool(task_reads)):
+            held.release()
+            with pytest.raises(fencelock.WouldDeadlockError, match="event loop waits for it"):
+                blocking.acquire(timeout=1)
+        # The task's wait has ended, so the next blocking wait is an ordinary one.
+        expiring = client.lock(name, ttl=0.5, renew=False).acquire()
+        blocking.acquire(timeout=HANG_LIMIT).release()
+        assert not expiring.is_held()
+
+    run(main())
+
+
+def test_a_blocking_reader_waits_beside_a_reading_task(
+    client: fencelock.Client, url: str, name: str
+) -> None:
+    async def main() -> None:
+        held = client.lock(name).acquire()
+
+        def release_for_both() -> None:
+            eventually(lambda: client.inspect(name).waiters == 2, "the blocking wait")
+            held.release()
+
+        async with waiting_task(url, name, shared=True):
+            releasing = asyncio.get_running_loop().run_in_executor(None, release_for_both)
+            client.lock(name, shared=True).acquire(timeout=HANG_LIMIT).release()
+            await releasing
+
+    asyncio.run(main())
+
+
+FORK = """
+import asyncio, os, sys
+import fencelock, fencelock.aio
+
+async def main(name):
+    async with fencelock.aio.connect() as client:
+        async with await client.lock(name).acquire():
+            task = asyncio.ensure_future(client.lock(name).acquire())
+            while not (await client.inspect(name)).waiters:
+                pass
+            if (child := os.fork()) == 0:
+                try:
+                    fencelock.connect().lock(name).acquire(timeout=3)
+                except fencelock.FencelockError as error:
+                    print(type(error).__name__, flush=True)
+                os._exit(0)
+            os.waitpid(child, 0)
+        await (await task).release()
+
+asyncio.run(main(sys.argv[1]))
+"""
+
+
+@pytest.mark.server
+@pytest.mark.unix("fork")
+def test_a_forked_child_waits_behind_a_task_of_its_parent(
+    program: Callable[[str], Program],
+) -> None:
+    assert program(FORK).end() == (0, "AcquireTimeoutError\n")
