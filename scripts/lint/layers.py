@@ -51,6 +51,7 @@ PYTHON_DEPTHS = {name: depth for depth, names in enumerate(PYTHON_LAYERS) for na
 # Code that reads a frame's variables breaks when they are renamed, so only this module may do so.
 FRAME_READER = "fencelock._process._frames"
 FRAME_VARIABLES = {"f_locals", "getargvalues", "getcoroutinelocals", "getgeneratorlocals"}
+MODULE_LOOKUPS = ("import_module", "__import__", "sys.modules", "sys.modules.get")
 # The extension is in the bottom layer. Modules above it register their functions: `hooks.rs`.
 EXTENSION = ROOT / "python" / "src"
 
@@ -106,8 +107,8 @@ def runtime_nodes(node: ast.AST) -> Iterator[ast.stmt | ast.expr | ast.alias]:
 def imported_modules(node: ast.AST, parent: str, modules: Container[str]) -> list[str]:
     """Returns those of `modules` that a node imports. A relative import starts at `parent`."""
     if not isinstance(node, ast.Import | ast.ImportFrom):
-        found = looked_up_module(node)
-        return [found] if isinstance(found, str) and found in modules else []
+        found = resolve_name(looked_up_module(node), parent)
+        return [found] if found in modules else []
     names = [alias.name for alias in node.names]
     if isinstance(node, ast.ImportFrom):
         source = resolve_name("." * node.level + (node.module or ""), parent)
@@ -115,17 +116,16 @@ def imported_modules(node: ast.AST, parent: str, modules: Container[str]) -> lis
     return [name for name in dict.fromkeys(names) if name in modules]
 
 
-def looked_up_module(node: ast.AST) -> object:
-    """Returns the constant name in `import_module("…")` or a lookup in `sys.modules`, or None."""
+def looked_up_module(node: ast.AST) -> str:
+    """Returns the constant name in `import_module("…")` or another lookup of a module, or ""."""
     match node:
-        case ast.Call(func=lookup, args=[ast.Constant(value=name), *_]):
-            pass
-        case ast.Subscript(value=lookup, slice=ast.Constant(value=name)):
-            pass
-        case _:
-            return None
-    is_lookup = ast.unparse(lookup).endswith(("import_module", "sys.modules", "sys.modules.get"))
-    return name if is_lookup else None
+        case (
+            ast.Call(func=lookup, args=[ast.Constant(value=str(name)), *_])
+            | ast.Call(func=lookup, keywords=[ast.keyword("name", ast.Constant(str(name))), *_])
+            | ast.Subscript(value=lookup, slice=ast.Constant(value=str(name)))
+        ) if ast.unparse(lookup).endswith(MODULE_LOOKUPS):
+            return name
+    return ""
 
 
 def module_name(path: Path) -> str:
