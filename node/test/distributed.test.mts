@@ -162,10 +162,10 @@ test("a timeout and its release need no global that test frameworks replace or r
         Object.assign(globalThis, { setImmediate, queueMicrotask });
         process.nextTick = nextTick;
         const lock = new DistributedLock("faked", { client, ttl: ${LONG_TTL}, timeout: 0 });
-        const inTurn = (work) => new Promise((done) => setImmediate(() => done(work())));
-        await inTurn(() => lock.acquire());
-        console.log(await inTurn(() => lock.acquire().catch((error) => error.name)));
-        console.log(await inTurn(() => lock.release()));`;
+        const inNextPass = (work) => new Promise((done) => setImmediate(() => done(work())));
+        await inNextPass(() => lock.acquire());
+        console.log(await inNextPass(() => lock.acquire().catch((error) => error.name)));
+        console.log(await inNextPass(() => lock.release()));`;
     const result = await run("memory:", program);
     assert.equal(result.output, "AcquireTimeoutError\ntrue\n", result.errors);
 });
@@ -176,7 +176,7 @@ for (const [kind, lock, warning] of [
 ] as const) {
     test(`a function that ends without releasing ${kind} is logged, but not while it runs`, async () => {
         const program = `import { DistributedLock, setLog } from "fencelock";
-            import { setImmediate as turn } from "node:timers/promises";
+            import { setImmediate as nextPass } from "node:timers/promises";
             const logged = [];
             setLog(({ message }) => logged.push(message));
             const create = () => new DistributedLock("missed", { ttl: ${LONG_TTL} });
@@ -185,13 +185,13 @@ for (const [kind, lock, warning] of [
             for (const releases of [true, true, false]) {
                 await request(async (lock) => {
                     await lock.acquire();
-                    for (let round = 0; round < 3; round += 1) await turn(gc());
+                    for (let round = 0; round < 3; round += 1) await nextPass(gc());
                     if (logged.length > 0) throw new Error(logged[0]);
                     if (releases) await lock.release();
                 });
             }
             const end = Date.now() + ${HANG_LIMIT};
-            while (logged.length === 0 && Date.now() < end) await turn(gc());
+            while (logged.length === 0 && Date.now() < end) await nextPass(gc());
             console.log(logged[0], shared.name);`;
         const result = await run("memory:", program, "--expose-gc");
         assert.match(result.output, warning, result.errors);

@@ -45,14 +45,14 @@ test("no body of a using(), a recipe or a drop-in runs with promise hooks, nor d
 });
 
 test("a DistributedLock knows its holder without promise hooks, also after a garbage collection", async () => {
-    const program = `import { setImmediate as turn } from "node:timers/promises";
+    const program = `import { setImmediate } from "node:timers/promises";
         import { connect, DistributedLock } from "fencelock";
         const client = await connect(undefined, ${JSON.stringify(PATIENT)});
         async function job() {
             const lock = new DistributedLock("f", { client, ttl: ${LONG_TTL}, timeout: ${LONG_WAIT} });
             for (const _ of ["first", "second"]) {
                 await lock.acquire();
-                for (let round = 0; round < 3; round++) await turn(gc());
+                for (let round = 0; round < 3; round++) await setImmediate(gc());
                 console.log(await areHooksOn());
                 await lock.release();
             }

@@ -136,7 +136,7 @@ test("an acquire aborted in any phase leaves nothing behind", async () => {
         const controller = new AbortController();
         const waiting = lock.acquire({ signal: controller.signal });
         // Abort at different moments, from immediately to well after the response.
-        for (let turn = 0; turn < round % 6; turn++) {
+        for (let step = 0; step < round % 6; step++) {
             await new Promise((next) => setImmediate(next));
         }
         controller.abort();

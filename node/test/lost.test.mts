@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { setImmediate as turn } from "node:timers/promises";
+import { setImmediate } from "node:timers/promises";
 import { type Lease, LockLostError } from "fencelock";
 import {
     aborted,
@@ -38,7 +38,7 @@ test("a lease that was lost while the loop was blocked is not held on the next s
     assert.equal(lease.remaining(), 0);
     assert.equal(lease.lostReason(), "expired");
     assert.throws(() => lease.check(), LockLostError);
-    // Reading `lease.signal` aborts the signal at once. Otherwise that happens in the next turn of the event loop.
+    // Reading `lease.signal` aborts the signal at once. Otherwise that happens in the next pass of the event loop.
     assert.ok(lease.signal.aborted);
     await eventually(() => fired === 1, "the abort event");
     assert.ok(signal.reason instanceof LockLostError);
@@ -85,7 +85,7 @@ test("a signal does not fire when its lease is released", async () => {
 
 test("using does not start its body with a lease that has already expired", async () => {
     const work = client.lock("g", { ttl: 3000, renew: false }).using((lease) => lease.isHeld());
-    // The request is sent at the end of this turn, and its response is read only after the TTL has passed.
+    // The request is sent at the end of this pass, and its response is read only after the TTL has passed.
     queueMicrotask(() => queueMicrotask(() => block(3100)));
     assert.equal(await work, true);
 });
@@ -99,8 +99,8 @@ test("using rejects after a loss without waiting for an unresponsive server", as
     });
     try {
         await aborts;
-        // A wait for the release's response would outlast this turn of the event loop.
-        await assert.rejects(Promise.race([used, turn()]), LockLostError);
+        // A wait for the release's response would outlast this pass of the event loop.
+        await assert.rejects(Promise.race([used, setImmediate()]), LockLostError);
     } finally {
         server.process.kill("SIGCONT");
     }
@@ -113,7 +113,7 @@ test("after a loss, using aborts its signal, and an outer lock stays held until 
             await client.forceRelease("inner");
             await aborted(signal);
             await client.inspect("outer");
-            await turn();
+            await setImmediate();
             isOuterHeld = outer.isHeld();
         }),
     );
@@ -126,7 +126,7 @@ test("using and jobs wait for their function after a loss, and report its error 
     const work = async ({ name, signal }: Lease) => {
         await client.forceRelease(name);
         await aborted(signal);
-        await turn();
+        await setImmediate();
         throw cause;
     };
     const lost = { name: "LockLostError", cause };

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { setImmediate as turn } from "node:timers/promises";
+import { setImmediate } from "node:timers/promises";
 import { Client, setLog } from "fencelock";
 import { LostLockError, MultiSemaphore, Mutex, RedlockMutex, Semaphore, TimeoutError } from "fencelock/redis-semaphore";
 import { Redis } from "ioredis";
@@ -146,7 +146,7 @@ test("a loss calls onLockLost once", async () => {
     await client.forceRelease("mutex:e");
     await eventually(() => received.length > 0, "the call");
     await mutex.release();
-    await turn();
+    await setImmediate();
     assert.deepEqual(received, [mutex, false, true]);
 });
 

@@ -48,7 +48,7 @@ test("a caller releases what an awaited function acquired on a retry", async () 
             }
         }
     };
-    for (let turn = 0; turn < 2; turn++) {
+    for (let round = 0; round < 2; round++) {
         const holder = await memory.lock("b", { ttl: 200, renew: false }).acquire();
         await persistent();
         assert.equal(holder.isHeld(), false);

@@ -22,12 +22,12 @@ use crate::protocol::redis::fenced_set::set_call;
 #[derive(Debug, Default)]
 pub struct LeaseSet {
     /// One entry for each client.
-    clients: Vec<ClientSet>,
+    clients: Vec<LeasesOfClient>,
 }
 
 /// The leases of one client.
 #[derive(Debug)]
-struct ClientSet {
+struct LeasesOfClient {
     handle: SetHandle,
     /// The index of each of these leases in the whole set.
     indexes: Arc<[usize]>,
@@ -82,7 +82,7 @@ impl LeaseSet {
         let clients = by_client.map(|own| {
             let handles: Vec<_> = own.iter().map(|(_, handle)| *handle).collect();
             let indexes = own.iter().map(|(index, _)| *index).collect();
-            ClientSet { handle: SetHandle::new(handles[0], &handles[1..]), indexes }
+            LeasesOfClient { handle: SetHandle::new(handles[0], &handles[1..]), indexes }
         });
         Self { clients: clients.collect() }
     }
@@ -300,7 +300,7 @@ impl LeaseSet {
 
 /// Merges the losses of several clients by time, and gives them the indexes of the whole set.
 fn in_order<'a>(
-    each: impl Iterator<Item = (&'a ClientSet, Vec<SetLoss>)>,
+    each: impl Iterator<Item = (&'a LeasesOfClient, Vec<SetLoss>)>,
 ) -> Vec<(usize, LossReason)> {
     let mut all = Vec::new();
     for (client, losses) in each {
