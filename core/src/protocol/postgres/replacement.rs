@@ -15,6 +15,8 @@ use crate::protocol::tasks::sleep;
 
 /// The shortest silence that makes a connection suspect. A call waits up to 500 ms for a row.
 const MIN_SILENCE: Duration = Duration::from_millis(700);
+/// The longest pause between two checks for a slow call.
+const MAX_CHECK_PAUSE: Duration = Duration::from_secs(5);
 
 /// Returns a row if the server is working on a slow call. `$1` is the session of the silent
 /// connection. Behind a pooler it is empty, and a slow call of any client counts. A statement from a
@@ -48,7 +50,7 @@ pub(super) async fn open(
                 // repeated. The pause grows, as each check costs a slow server a login.
                 Ok(true) => {
                     connection.close();
-                    pause *= 2;
+                    pause = MAX_CHECK_PAUSE.min(pause * 2);
                 }
                 Err(_) => {}
             }
