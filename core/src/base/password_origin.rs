@@ -36,7 +36,9 @@ impl fmt::Display for PasswordOrigin {
             Self::Url => f.write_str("the URL"),
             Self::SentinelParameter => f.write_str("the URL's sentinel_password"),
             Self::RedisClient => f.write_str("the Redis client's URL or settings"),
-            Self::File(path) => write!(f, "the file {}", path.display()),
+            Self::File(path) => {
+                write!(f, "the file {}; check it for stray spaces or quotes", path.display())
+            }
             Self::Variable(name) => write!(f, "the environment variable {name}"),
             Self::Function => f.write_str("the credentials function or provider"),
         }

@@ -17,7 +17,7 @@ fn a_refused_password_says_where_it_came_from() {
     std::fs::write(&file, "canary").unwrap();
     let host = format!("127.0.0.1:{}", server.port());
     let sentinel_host = format!("127.0.0.1:{}", sentinel.port());
-    let in_file = format!("the file {file}");
+    let in_file = format!("the file {file}; check it for stray spaces or quotes");
     let function = || Ok::<_, String>(Credentials::new("", "canary"));
     let new = ClientOptions::new;
     for (url, options, origin) in [

@@ -238,7 +238,7 @@ pub(super) fn parse(url: &str) -> Result<RedisUrl> {
     if has_stray_space(rest) {
         return Err(Error::invalid(
             "the URL has a space in it",
-            "remove it (a space in a password or a path is written as %20)",
+            "write it as %20 if it belongs to a password or a path; otherwise remove it",
         ));
     }
     // Lettuce names the Sentinels' group after the #.
