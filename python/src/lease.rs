@@ -228,6 +228,11 @@ impl Lease {
         self.thread.number()
     }
 
+    /// Whether the calling thread acquired the lock. Its greenlets count as that thread.
+    fn is_from_this_thread(&self) -> bool {
+        self.thread.number() == Thread::current().number()
+    }
+
     #[getter]
     fn has_reached_caller(&self) -> bool {
         self.has_reached_caller.load(Ordering::Relaxed)

@@ -416,6 +416,11 @@ def call_in_hub():
 with lock:
     call_in_hub()
 
+# A real thread could release its lease while the hub is blocked.
+held = in_real_thread(lock.acquire)
+call_in_hub()
+held.release()
+
 # This lease would expire, so only the waiting greenlet can block the callback for ever.
 held = client.lock(name, ttl=600, renew=False).acquire()
 call_in_hub()
@@ -432,4 +437,5 @@ print(outcomes)
 
 @pytest.mark.server
 def test_a_callback_of_the_hub_does_not_wait_behind_a_greenlet(green: Green) -> None:
-    assert green(CALLBACK_IN_HUB).end() == (0, "['refused', 'timed out', 'refused']\n")
+    outcomes = ["refused", "timed out", "timed out", "refused"]
+    assert green(CALLBACK_IN_HUB).end() == (0, f"{outcomes}\n")

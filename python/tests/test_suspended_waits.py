@@ -2,7 +2,8 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, closing
 from typing import Any
 
 import pytest
@@ -67,9 +68,29 @@ def test_a_blocking_reader_waits_beside_a_reading_task(
     asyncio.run(main())
 
 
+def test_a_blocking_wait_passes_a_task_whose_loop_runs_in_another_thread(
+    client: fencelock.Client, url: str, name: str
+) -> None:
+    held, waiting = client.lock(name).acquire(), waiting_task(url, name)
+
+    async def release_for_both() -> None:
+        await asyncio.to_thread(eventually, lambda: client.inspect(name).waiters == 2)
+        held.release()
+        await waiting.__aexit__(None, None, None)
+
+    with closing(asyncio.new_event_loop()) as loop, ThreadPoolExecutor(1) as pool:
+        loop.run_until_complete(waiting.__aenter__())
+        moved = pool.submit(loop.run_until_complete, release_for_both())
+        client.lock(name).acquire(timeout=HANG_LIMIT).release()
+        moved.result()
+
+
 FORK = """
 import asyncio, os, sys
 import fencelock, fencelock.aio
+
+async def block(name):
+    fencelock.connect().lock(name).acquire(timeout=3)
 
 async def main(name):
     async with fencelock.aio.connect() as client:
@@ -79,7 +100,7 @@ async def main(name):
                 pass
             if (child := os.fork()) == 0:
                 try:
-                    fencelock.connect().lock(name).acquire(timeout=3)
+                    asyncio.run(block(name))
                 except fencelock.FencelockError as error:
                     print(type(error).__name__, flush=True)
                 os._exit(0)

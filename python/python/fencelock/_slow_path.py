@@ -96,17 +96,17 @@ def _take_new(lock: Lock, limit: float | None, caller_id: CallerId | None) -> Le
             if lease is None:
                 raise
             return lease
-    if limit != 0 and (why := _suspended.explain_deadlock(lock, hub)) is not None:
+    if limit != 0 and (why := _suspended.explain_deadlock(lock)) is not None:
         # The lock may be free all the same, if the other caller's request has yet to be sent.
         if (lease := try_take(lock, None, caller_id)) is None:
             raise deadlock_error(why, key, has_timeout=limit is not None)
         return lease
     if hub is not None:
-        entry = _suspended.greenlet_waits.add(lock)
+        entry = hub.waits.add(lock)
         try:
             return lock._wrap_lease(hub.run(lock._native.begin_acquire, limit), caller_id)
         finally:
-            _suspended.greenlet_waits.remove(entry)
+            hub.waits.remove(entry)
     if may_block_holder and has_acquired(key):
         with explain_own_wait(key):
             return lock._wait(limit, caller_id)

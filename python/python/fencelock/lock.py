@@ -81,11 +81,12 @@ class Lock(LockBase[Lease]):
             AcquireTimeoutError: The wait timed out while another client still held the lock.
             WouldDeadlockError: This thread, asyncio task or greenlet is inside a `with` that holds
                 this lock, also through another object, and no other caller can end that `with`. Or
-                this call would block the event loop or hub of a task or greenlet that holds the
-                lock or waits for it. With a timeout, the error is also an `AcquireTimeoutError`.
-                Without one, it is also raised if the main thread has ended, and no thread can
-                release the lease of this process that blocks the wait. Or the caller's transaction
-                keeps a lease that can't serve this request, as a reader's can't serve a writer.
+                fencelock detects that this call would block the event loop or hub of a task or
+                greenlet that holds the lock or waits for it. With a timeout, the error is also an
+                `AcquireTimeoutError`. Without one, it is also raised if the main thread has ended,
+                and no thread can release the lease of this process that blocks the wait. Or the
+                caller's transaction keeps a lease that can't serve this request, as a reader's
+                can't serve a writer.
             UnavailableError: The server could not be reached before the timeout, or for 30 s
                 without one. To keep waiting, call again, or set `outlast_outage`.
             DeniedError: The server refused the password or a command.

@@ -21,6 +21,7 @@ from weakref import WeakKeyDictionary, ref
 from fencelock import _native
 from fencelock._process import _forks
 from fencelock._process._completions import BeginOperation, CompletionQueue
+from fencelock._process._leases import SuspendedWaits
 
 SHORTEST_TIMER: Final = 0.001
 """The shortest time, in seconds, for which gevent on libuv starts a timer without a warning."""
@@ -60,7 +61,11 @@ class Waiter:
 class Hub(CompletionQueue[Waiter]):
     """Runs engine operations for the greenlets of one thread."""
 
-    __slots__ = ()
+    __slots__ = ("waits",)
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.waits = SuspendedWaits()
 
     def new_waiter(self) -> Waiter:
         """Creates a waiter from the event class of gevent or eventlet."""
@@ -251,6 +256,13 @@ def is_hub_callback() -> bool:
     greenlet = sys.modules.get("greenlet")
     library = None if greenlet is None else _find_hub()
     return greenlet is not None and library is not None and greenlet.getcurrent() is library[2]
+
+
+def waits_of_this_thread() -> SuspendedWaits:
+    """Returns the acquires in which the greenlets of this thread's hub are suspended."""
+    library = _find_hub()
+    hub = None if library is None else _hubs.get(library[1])
+    return SuspendedWaits() if hub is None else hub.waits
 
 
 def current_greenlet() -> object:

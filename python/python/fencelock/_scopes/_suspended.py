@@ -6,27 +6,25 @@ would hang, and keep the lock from every other process.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from fencelock._process import _forks, _greenlets
-from fencelock._process._leases import SuspendedWaits, find_all_held
-from fencelock._scopes._tracking import this_thread
+from fencelock._process._leases import find_all_held
+from fencelock._scopes._tracking import is_in_event_loop, this_thread
 
 if TYPE_CHECKING:
     from fencelock._api._base import LockBase
 
-greenlet_waits: Final = SuspendedWaits()
-"""The acquires of all greenlets. They share one table, as each counts as a thread of its own."""
 
-
-def explain_deadlock(lock: LockBase[Any], hub: _greenlets.Hub | None) -> str | None:
+def explain_deadlock(lock: LockBase[Any]) -> str | None:
     """Returns why the caller's wait for a taken lock would never end; None if it would end."""
-    if this_thread.leases.task_waits.excludes(lock):
+    # A loop that does not run here may be closed, or may run in another thread.
+    if this_thread.leases.task_waits.excludes(lock) and is_in_event_loop():
         return (
             "a task of this thread's event loop waits for it, and can't go on while this call "
             "blocks the loop; use `fencelock.aio` in `async def`, or set a flag in a handler"
         )
-    if hub is None and _greenlets.is_hub_callback() and _is_taken_by_greenlet(lock):
+    if _greenlets.is_hub_callback() and _is_taken_by_greenlet(lock):
         return (
             "a greenlet holds it or waits for it, and can't go on while this signal handler or "
             "callback blocks the hub; acquire it in a new greenlet"
@@ -35,8 +33,9 @@ def explain_deadlock(lock: LockBase[Any], hub: _greenlets.Hub | None) -> str | N
 
 
 def _is_taken_by_greenlet(lock: LockBase[Any]) -> bool:
-    return greenlet_waits.excludes(lock) or any(
+    return _greenlets.waits_of_this_thread().excludes(lock) or any(
         lease._lock._key == lock._key
+        and lease._native.is_from_this_thread()
         and lease._is_held_indefinitely()
         and not (lock._allows_many_holders() and lease._lock._allows_many_holders())
         for lease in find_all_held()
@@ -46,5 +45,4 @@ def _is_taken_by_greenlet(lock: LockBase[Any]) -> bool:
 @_forks.after_fork
 def _after_fork() -> None:
     # The parent's acquires don't continue in the child.
-    greenlet_waits.clear()
     this_thread.leases.task_waits.clear()
