@@ -85,35 +85,84 @@ def test_a_blocking_wait_passes_a_task_whose_loop_runs_in_another_thread(
         moved.result()
 
 
-FORK = """
+STOPPED_LOOP = """
 import asyncio, os, sys
 import fencelock, fencelock.aio
 
-async def block(name):
-    fencelock.connect().lock(name).acquire(timeout=3)
+lock = fencelock.connect().lock(sys.argv[1])
+held = lock.acquire()
 
-async def main(name):
-    async with fencelock.aio.connect() as client:
-        async with await client.lock(name).acquire():
-            task = asyncio.ensure_future(client.lock(name).acquire())
-            while not (await client.inspect(name)).waiters:
-                pass
-            if (child := os.fork()) == 0:
-                try:
-                    asyncio.run(block(name))
-                except fencelock.FencelockError as error:
-                    print(type(error).__name__, flush=True)
-                os._exit(0)
-            os.waitpid(child, 0)
-        await (await task).release()
+async def start_waiter():
+    client = await fencelock.aio.connect()
+    task = asyncio.ensure_future(client.lock(lock.name).acquire())
+    while not (await client.inspect(lock.name)).waiters:
+        pass
+    return task
 
-asyncio.run(main(sys.argv[1]))
+def block():
+    try:
+        lock.acquire(timeout=3)
+    except fencelock.FencelockError as error:
+        print(type(error).__name__, flush=True)
+
+async def block_another_loop():
+    block()
+
+loop = asyncio.new_event_loop()
+task = loop.run_until_complete(start_waiter())
+block()
+if (child := os.fork()) == 0:
+    block()
+    os._exit(0)
+os.waitpid(child, 0)
+loop.close()
+asyncio.run(block_another_loop())
+os._exit(0)
 """
 
 
 @pytest.mark.server
 @pytest.mark.unix("fork")
-def test_a_forked_child_waits_behind_a_task_of_its_parent(
+def test_a_task_of_a_stopped_loop_counts_except_in_a_forked_child_and_after_the_close(
     program: Callable[[str], Program],
 ) -> None:
-    assert program(FORK).end() == (0, "AcquireTimeoutError\n")
+    errors = "WouldDeadlockTimeoutError\nAcquireTimeoutError\nAcquireTimeoutError\n"
+    assert program(STOPPED_LOOP).end() == (0, errors)
+
+
+SIGNAL_IN_TRIO = """
+import signal, sys, threading, trio
+import fencelock, fencelock.aio
+
+client = fencelock.connect()
+lock = client.lock(sys.argv[1])
+held = lock.acquire()
+
+def handle(*_):
+    try:
+        lock.acquire(timeout=3)
+    except fencelock.FencelockError as error:
+        print(type(error).__name__, flush=True)
+    held.release()
+
+def interrupt_the_wait():
+    while not client.inspect(lock.name).waiters:
+        pass
+    signal.pthread_kill(threading.main_thread().ident, signal.SIGALRM)
+
+async def main():
+    async with fencelock.aio.connect() as other, other.lock(lock.name):
+        pass
+
+signal.signal(signal.SIGALRM, handle)
+threading.Thread(target=interrupt_the_wait).start()
+trio.run(main)
+"""
+
+
+@pytest.mark.server
+@pytest.mark.unix("signals")
+def test_a_signal_handler_does_not_wait_behind_a_task_of_trio(
+    program: Callable[[str], Program],
+) -> None:
+    assert program(SIGNAL_IN_TRIO).end() == (0, "WouldDeadlockTimeoutError\n")

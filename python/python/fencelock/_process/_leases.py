@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Any, Final
 from weakref import ref
 
 if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
+
     from fencelock._api._base import LeaseBase, LockBase
 
 type LockKey = tuple[str, str, str]
@@ -58,6 +60,10 @@ class SuspendedWaits(dict[tuple[LockKey, bool], int]):
         return (key, False) in self or (not lock._allows_many_holders() and (key, True) in self)
 
 
+def _no_loop() -> None:
+    return None
+
+
 class ThreadLeases:
     """The leases that one thread has acquired or entered.
 
@@ -69,7 +75,8 @@ class ThreadLeases:
             lease that the program discards is collected, and reported.
         has_task_scopes: Whether a task of this thread has ever entered a scope.
         is_secondary: Whether the thread is not the main thread, and so may outlive it.
-        task_waits: The acquires in which the thread's tasks are suspended.
+        loop: Returns the asyncio loop of the thread's last asynchronous acquire; None under trio.
+        task_waits: The acquires in which that loop's tasks are suspended.
         wait: The acquire in which the thread is blocked; None if there is none.
     """
 
@@ -79,6 +86,7 @@ class ThreadLeases:
         "by_lock",
         "has_task_scopes",
         "is_secondary",
+        "loop",
         "task_waits",
         "wait",
     )
@@ -87,6 +95,7 @@ class ThreadLeases:
         self.by_lock: dict[LockKey, set[ref[LeaseBase]]] = {}
         self.has_task_scopes = False
         self.is_secondary = threading.get_ident() != threading.main_thread().ident
+        self.loop: Callable[[], AbstractEventLoop | None] = _no_loop
         self.task_waits = SuspendedWaits()
         self.wait: BlockingWait | None = None
         self._prune_at = PRUNE_AT
@@ -101,6 +110,13 @@ class ThreadLeases:
             refs = self.by_lock.setdefault(lease._lock._key, set())
         # The callback is no Python function, as Python would drop a KeyboardInterrupt raised in it.
         refs.add(ref(lease, refs.discard))
+
+    def waits_of(self, loop: AbstractEventLoop | None) -> SuspendedWaits:
+        """Returns `task_waits` for the running loop, and forgets the waits of an earlier loop."""
+        if loop is not self.loop():
+            self.loop = _no_loop if loop is None else ref(loop)
+            self.task_waits = SuspendedWaits()
+        return self.task_waits
 
     def has_held(self, key: LockKey, matches: Callable[[LeaseBase], bool] = lambda _: True) -> bool:
         """Whether a held lease of a lock matches. Unlike `find_held`, this stops at the first."""

@@ -6,11 +6,12 @@ would hang, and keep the lock from every other process.
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING, Any
 
 from fencelock._process import _forks, _greenlets
 from fencelock._process._leases import find_all_held
-from fencelock._scopes._tracking import is_in_event_loop, this_thread
+from fencelock._scopes._tracking import this_thread
 
 if TYPE_CHECKING:
     from fencelock._api._base import LockBase
@@ -18,8 +19,7 @@ if TYPE_CHECKING:
 
 def explain_deadlock(lock: LockBase[Any]) -> str | None:
     """Returns why the caller's wait for a taken lock would never end; None if it would end."""
-    # A loop that does not run here may be closed, or may run in another thread.
-    if this_thread.leases.task_waits.excludes(lock) and is_in_event_loop():
+    if this_thread.leases.task_waits.excludes(lock) and _would_block_loop():
         return (
             "a task of this thread's event loop waits for it, and can't go on while this call "
             "blocks the loop; use `fencelock.aio` in `async def`, or set a flag in a handler"
@@ -30,6 +30,17 @@ def explain_deadlock(lock: LockBase[Any]) -> str | None:
             "callback blocks the hub; acquire it in a new greenlet"
         )
     return None
+
+
+def _would_block_loop() -> bool:
+    """Whether the loop of the thread's `task_waits` needs this thread to go on."""
+    loop = this_thread.leases.loop()
+    # A run of trio can't move to another thread, and doesn't end before its tasks do.
+    if loop is None:
+        return True
+    if loop.is_running():
+        return loop is sys.modules["asyncio"]._get_running_loop()
+    return not loop.is_closed()
 
 
 def _is_taken_by_greenlet(lock: LockBase[Any]) -> bool:

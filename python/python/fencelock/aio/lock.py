@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import inspect
 import sys
+from asyncio import _get_running_loop
 from collections.abc import Callable, Coroutine
 from types import TracebackType
 from typing import (
@@ -166,7 +167,8 @@ class Lock(LockBase[Lease]):
     async def _wait(self, limit: float | None, caller_id: CallerId | None) -> Lease:
         """Suspends this task until the engine grants the lock."""
         thread = this_thread.leases
-        entry = thread.task_waits.add(self)
+        waits = thread.waits_of(_get_running_loop())
+        entry = waits.add(self)
         try:
             # A secondary thread's wait without a timeout could keep the program from exiting.
             if limit is None and thread.is_secondary:
@@ -174,7 +176,7 @@ class Lock(LockBase[Lease]):
             else:
                 native = await run_operation(self._native.begin_acquire, limit)
         finally:
-            thread.task_waits.remove(entry)
+            waits.remove(entry)
         return self._wrap_lease(native, caller_id)
 
     async def try_acquire(self, within: Duration | None = None) -> Lease | None:
