@@ -188,7 +188,7 @@ fn a_refused_password_says_where_it_came_from() {
         ("password=wrong", "PGPASSWORD=canary", "came from the URL"),
         ("password_file=token", "PGPASSWORD=canary", "came from the file token"),
         ("", "PGPASSFILE=logins", "came from the file logins"),
-        ("", "", "/.pgpass)"),
+        ("", "", "/.pgpass;"),
         ("service=shop", "PGSERVICEFILE=services PGPASSWORD=canary", "came from the file services"),
         ("service=bare", "PGSERVICEFILE=services PGPASSWORD=wrong", "variable PGPASSWORD"),
     ] {
