@@ -83,7 +83,8 @@ def _take_new(lock: Lock, limit: float | None, caller_id: CallerId | None) -> Le
         _events.start()
     key, thread = lock._key, this_thread.leases
     may_wait_for_itself = limit != 0 and thread.by_lock.get(key) and thread.has_held(key)
-    hub = _greenlets.current_hub() if "greenlet" in sys.modules else None
+    has_greenlets = "greenlet" in sys.modules
+    hub = _greenlets.current_hub() if has_greenlets else None
     may_block_holder = may_wait_for_itself and hub is None and "asyncio" in sys.modules
     if may_wait_for_itself:
         try:
@@ -96,7 +97,9 @@ def _take_new(lock: Lock, limit: float | None, caller_id: CallerId | None) -> Le
             if lease is None:
                 raise
             return lease
-    if limit != 0 and (why := _suspended.explain_deadlock(lock)) is not None:
+    # A callback of the hub has no `hub` to wait in.
+    may_block_waiter = limit != 0 and (thread.task_waits or (has_greenlets and hub is None))
+    if may_block_waiter and (why := _suspended.explain_deadlock(lock)) is not None:
         # The lock may be free all the same, if the other caller's request has yet to be sent.
         if (lease := try_take(lock, None, caller_id)) is None:
             raise deadlock_error(why, key, has_timeout=limit is not None)
