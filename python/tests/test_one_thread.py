@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
@@ -45,6 +46,8 @@ def test_a_wait_that_blocks_its_own_release_logs_a_warning(
 
 @pytest.mark.file
 def test_the_advice_depends_on_the_kind_of_thread(name: str) -> None:
+    # This thread has run a call of `sync_to_async`, but runs none now.
+    async_to_sync(sync_to_async(threading.get_ident))()
     held = lock(name).acquire()
     with pytest.raises(fencelock.AcquireTimeoutError, match="release it before"):
         lock(name).acquire(timeout=0.01)

@@ -54,7 +54,9 @@ def refuse_behind_interrupted() -> None:
 def _own_wait_advice() -> str:
     """Returns advice for this kind of thread on how to avoid waiting for its own lock."""
     asgiref = sys.modules.get("asgiref.sync")
-    if asgiref is not None and hasattr(asgiref.SyncToAsync.threadlocal, "main_event_loop"):
+    # asgiref leaves the loop of a thread's last call behind, also after that loop has ended.
+    loop = asgiref and getattr(asgiref.SyncToAsync.threadlocal, "main_event_loop", None)
+    if loop is not None and loop.is_running():
         runner, instead = "sync_to_async", "sync_to_async(..., thread_sensitive=False)"
     elif threading.current_thread() is threading.main_thread():
         return "release it before, or let another thread do so"
