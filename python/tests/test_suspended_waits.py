@@ -50,6 +50,25 @@ def test_a_blocking_wait_behind_a_task_of_its_thread_is_refused(
     run(main())
 
 
+def test_a_blocking_wait_takes_a_lock_that_a_task_has_given_up_on(
+    client: fencelock.Client, url: str, name: str
+) -> None:
+    async def main() -> None:
+        held = client.lock(name).acquire()
+        async with fencelock.aio.connect(url) as other:
+            task = asyncio.ensure_future(other.lock(name).acquire(timeout=1))
+            while not (client.inspect(name).waiters or task.done()):
+                await asyncio.sleep(0)
+            # This blocks the loop, so the task does not learn that its wait has ended.
+            eventually(lambda: not client.inspect(name).waiters, "the task's timeout")
+            held.release()
+            client.lock(name).acquire(timeout=HANG_LIMIT).release()
+            with pytest.raises(fencelock.AcquireTimeoutError):
+                await task
+
+    asyncio.run(main())
+
+
 def test_a_blocking_reader_waits_beside_a_reading_task(
     client: fencelock.Client, url: str, name: str
 ) -> None:
