@@ -16,7 +16,7 @@ use crate::disturbance::Disturbance;
 use crate::history::CallerId;
 use crate::io::START;
 use crate::ms;
-use crate::network::{Direction, Payload, SocketId, client_address};
+use crate::network::{Direction, Payload, SocketId, endpoints};
 use crate::passwords::Answer;
 use crate::plan::{Feature, WORK_TIME};
 use crate::rng::Rng;
@@ -352,7 +352,7 @@ impl Host {
         process.client.block_loops(cx.io.now < self.blocked_until, moment);
         match payload {
             Payload::Open => {
-                process.client.connected_from(connection, client_address(socket), moment);
+                process.client.connected_from(connection, endpoints(socket), moment);
             }
             Payload::Data(bytes) => {
                 // Any response may confirm a release, which prolongs a close.

@@ -132,9 +132,10 @@ pub(crate) struct Network {
     sent: u64,
 }
 
-/// The address of the client's end of a connection.
-pub fn client_address(socket: SocketId) -> SocketAddr {
-    SocketAddr::new(Ipv4Addr::from(0x0A00_0000 + socket).into(), 40_000)
+/// The addresses of the client's end of a connection, and of the server's, which is on another host.
+pub fn endpoints(socket: SocketId) -> (SocketAddr, SocketAddr) {
+    let client = SocketAddr::new(Ipv4Addr::from(0x0A00_0000 + socket).into(), 40_000);
+    (client, SocketAddr::new(Ipv4Addr::new(192, 0, 2, 1).into(), 6379))
 }
 
 impl Network {

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::mem::MaybeUninit;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -11,8 +10,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::credentials::Refresher;
 use super::net::silent_addresses::FirstAnswer;
-use super::net::tcp::{connect_until, open_tcp};
-use super::net::tls::{local_address, remote_address};
+use super::net::tcp::{connect_until, endpoints, open_tcp};
 use super::net::{Stream, tls, unix};
 use crate::base::Boxed;
 use crate::base::error::Error;
@@ -20,7 +18,7 @@ use crate::base::tls::TlsOptions;
 #[cfg(feature = "postgres")]
 use crate::base::tls::policy::TlsPolicy;
 use crate::base::url::Host;
-use crate::protocol::{Address, Dial, Failure, Handshake};
+use crate::protocol::{Address, Dial, Endpoints, Failure, Handshake};
 
 /// Opens the connections of one client.
 #[derive(Clone, Debug, Default)]
@@ -77,18 +75,18 @@ impl Dialer {
                 let stream = connect_until(name, deadline, unix::connect(path.as_ref())).await;
                 let stream = stream.map_err(Failure::Unreachable)?;
                 let peer = unix::peer_id(&stream);
-                return Ok(Opened { stream: Stream::new(stream), local: None, remote: None, peer });
+                return Ok(Opened { stream: Stream::new(stream), endpoints: None, peer });
             }
         };
         if let Some(settings) = self.tls_for(&dial, host)? {
             let (stream, _) = tls::open(name, &settings, host, *port, dial.skip, deadline).await?;
-            let (local, remote) = (local_address(&stream), remote_address(&stream));
-            return Ok(Opened { stream: Stream::new(stream), local, remote, peer: None });
+            let endpoints = endpoints(tls::tcp_stream(&stream));
+            return Ok(Opened { stream: Stream::new(stream), endpoints, peer: None });
         }
         let (stream, _) =
             open_tcp(name, host, *port, dial.skip, deadline).await.map_err(Failure::Unreachable)?;
-        let (local, remote) = (stream.local_addr().ok(), stream.peer_addr().ok());
-        Ok(Opened { stream: Stream::new(stream), local, remote, peer: None })
+        let endpoints = endpoints(&stream);
+        Ok(Opened { stream: Stream::new(stream), endpoints, peer: None })
     }
 
     /// Classifies an I/O error on an open connection.
@@ -113,8 +111,7 @@ pub(super) struct Connection {
 
 struct Opened {
     stream: Stream,
-    local: Option<SocketAddr>,
-    remote: Option<SocketAddr>,
+    endpoints: Option<Endpoints>,
     peer: Option<u32>,
 }
 
@@ -126,7 +123,7 @@ enum State {
 
 /// What has happened on a connection.
 pub(super) enum Progress<'a> {
-    Connected(Option<SocketAddr>),
+    Connected(Option<Endpoints>),
     TlsStarted(Handshake),
     Received(ReadBuf<'a>),
     Broken(Failure),
@@ -168,10 +165,11 @@ impl Connection {
             State::Open(stream) => stream,
             State::Opening(opening) => {
                 return Poll::Ready(match ready!(opening.as_mut().poll(cx)) {
-                    Ok(Opened { stream, local, remote, peer }) => {
-                        self.first_answer = FirstAnswer::expect_from(remote);
+                    Ok(Opened { stream, endpoints, peer }) => {
+                        self.first_answer =
+                            FirstAnswer::expect_from(endpoints.map(|ends| ends.remote));
                         (self.state, self.peer) = (State::Open(stream), peer);
-                        Progress::Connected(local)
+                        Progress::Connected(endpoints)
                     }
                     Err(failure) => Progress::Broken(failure),
                 });

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::deferred::{Deferred, Errand, Work};
 use super::event_loop::LoopLane;
 use super::net::socket::{Bytes, Socket};
-use super::net::tcp::{connect_until, open_tcp};
+use super::net::tcp::{connect_until, endpoints, open_tcp};
 use super::net::{tls, unix};
 use super::session::{Session, State};
 use super::thread::ThreadLane;
@@ -133,18 +133,18 @@ async fn connect(session: &Session, dial: &Dial) -> Result<(Bytes, Connected), F
             let stream = stream.map_err(Failure::Unreachable)?.into_std().map_err(failed)?;
             return Ok((
                 Bytes::Unix(stream),
-                Connected { round_trip: Duration::ZERO, local: None },
+                Connected { round_trip: Duration::ZERO, endpoints: None },
             ));
         }
     };
     if let Some(settings) = session.dialer.tls_for(dial, host)? {
         let (stream, round_trip) =
             tls::open(name, &settings, host, *port, dial.skip, deadline).await?;
-        let connected = Connected { round_trip, local: tls::local_address(&stream) };
+        let connected = Connected { round_trip, endpoints: endpoints(tls::tcp_stream(&stream)) };
         return Ok((Bytes::Tls(Box::new(tls::into_socket(stream).map_err(failed)?)), connected));
     }
     let (stream, round_trip) =
         open_tcp(name, host, *port, dial.skip, deadline).await.map_err(Failure::Unreachable)?;
-    let connected = Connected { round_trip, local: stream.local_addr().ok() };
+    let connected = Connected { round_trip, endpoints: endpoints(&stream) };
     Ok((Bytes::Tcp(stream.into_std().map_err(failed)?), connected))
 }

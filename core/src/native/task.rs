@@ -149,8 +149,8 @@ impl Pass<'_> {
             for _ in 0..MAX_READS {
                 match connection.poll_progress(cx, &session.dialer, &mut buffer) {
                     Poll::Pending => return true,
-                    Poll::Ready(Progress::Connected(local)) => {
-                        report(Input::Connected { connection: id, local });
+                    Poll::Ready(Progress::Connected(endpoints)) => {
+                        report(Input::Connected { connection: id, endpoints });
                     }
                     Poll::Ready(Progress::TlsStarted(handshake)) => {
                         report(Input::TlsStarted(id, handshake));

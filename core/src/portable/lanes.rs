@@ -177,8 +177,8 @@ impl Client {
         now: Moment,
     ) -> Option<Input<'a>> {
         match input {
-            Input::Connected { connection, local } if self.inner.is_lane(connection) => {
-                let socket = Connected { round_trip: Duration::ZERO, local };
+            Input::Connected { connection, endpoints } if self.inner.is_lane(connection) => {
+                let socket = Connected { round_trip: Duration::ZERO, endpoints };
                 self.with_client(now, |client| client.lane_connected(connection, socket, now));
             }
             Input::Received(lane, bytes) if self.inner.is_lane(lane) => {

@@ -416,7 +416,7 @@ impl Client {
         {
             self.opening.push((connection, Opening::Plain(dial.name)));
         }
-        self.handle(Input::Connected { connection, local: None }, now);
+        self.handle(Input::Connected { connection, endpoints: None }, now);
     }
 
     /// Reports that the handshake of [`Event::StartTls`] is complete.

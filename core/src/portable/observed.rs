@@ -11,7 +11,7 @@ use crate::base::ids::{ConnectionId, LeaseId};
 use crate::base::options::ClientOptions;
 use crate::base::token::Token;
 use crate::client::{Held, Tokens};
-use crate::protocol::Input;
+use crate::protocol::{Endpoints, Input};
 
 impl Client {
     /// Creates a client with a fixed name, whose tokens count up from `last_token`. Two such
@@ -93,11 +93,19 @@ impl Client {
         self.inner.has_backlog()
     }
 
-    /// As [`connected`](Self::connected), with the socket's own address, which bundles need.
-    pub fn connected_from(&mut self, connection: u32, local: SocketAddr, now: Moment) {
+    /// As [`connected`](Self::connected), with the addresses of both ends, which bundles need.
+    pub fn connected_from(
+        &mut self,
+        connection: u32,
+        (local, remote): (SocketAddr, SocketAddr),
+        now: Moment,
+    ) {
         let connection = ConnectionId(connection);
         self.take_opening(connection);
-        self.handle(Input::Connected { connection, local: Some(local) }, now);
+        self.handle(
+            Input::Connected { connection, endpoints: Some(Endpoints { local, remote }) },
+            now,
+        );
     }
 }
 

@@ -6,11 +6,10 @@
 //! the shared connection. `client/lanes` decides when lanes are opened, used and closed.
 
 use std::any::Any;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Claim, ConnectionId, Dial, Failure, Request, RequestId, Response, Signal};
+use super::{Claim, ConnectionId, Dial, Endpoints, Failure, Request, RequestId, Response, Signal};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 pub(crate) use crate::base::ids::LaneGroup;
@@ -45,8 +44,8 @@ pub(crate) trait LaneSource {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Connected {
     pub(crate) round_trip: Duration,
-    /// The socket's local address, if the lane batches requests before it writes them.
-    pub(crate) local: Option<SocketAddr>,
+    /// The socket's addresses, if the lane batches requests before it writes them.
+    pub(crate) endpoints: Option<Endpoints>,
 }
 
 /// A caller's own connection. After any input, call [`poll_event`](Self::poll_event) until it

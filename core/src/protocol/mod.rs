@@ -39,7 +39,8 @@ pub(crate) use self::request::{NameFilter, Request, Response, release_outcome, w
 pub(crate) use self::restorable::Restorable;
 pub use self::seam::{Address, Handshake};
 pub(crate) use self::seam::{
-    Capabilities, Database, Dial, Event, Failure, Input, Protocol, RequestId, ServerStatus,
+    Capabilities, Database, Dial, Endpoints, Event, Failure, Input, Protocol, RequestId,
+    ServerStatus,
 };
 #[cfg(any(
     feature = "kubernetes",

@@ -168,14 +168,21 @@ pub(crate) struct Dial {
     pub(crate) skip: usize,
 }
 
+/// The addresses of the two ends of a TCP connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Endpoints {
+    pub(crate) local: SocketAddr,
+    pub(crate) remote: SocketAddr,
+}
+
 /// An input from the driver to a protocol.
 #[derive(Debug)]
 pub(crate) enum Input<'a> {
-    /// A connection is open; with TLS, after the handshake. `local` is the address of this end, if
-    /// the driver knows it.
+    /// A connection is open; with TLS, after the handshake. `endpoints` is `None` if the driver
+    /// does not know them.
     Connected {
         connection: ConnectionId,
-        local: Option<SocketAddr>,
+        endpoints: Option<Endpoints>,
     },
     Received(ConnectionId, &'a [u8]),
     /// The handshake of [`Event::StartTls`] is complete. All later bytes are encrypted.

@@ -201,6 +201,11 @@ async fn a_proxy_gets_no_bundle_even_if_all_locks_so_far_were_on_one_server() {
 }
 
 #[tokio::test]
+async fn a_proxy_whose_socket_has_the_clients_port_gets_no_bundle() {
+    assert_locks_reach_their_servers(|| Action::ShowSamePort, &names("a")).await;
+}
+
+#[tokio::test]
 async fn releases_reveal_a_proxy_that_looks_like_a_single_server() {
     assert_locks_reach_their_servers(|| Action::ShowAddress, &mixed_names()).await;
 }

@@ -2,7 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 
 /// What the proxy does with a command.
@@ -11,8 +11,11 @@ pub(crate) enum Action {
     Pass(usize),
     /// Replies with this error.
     Refuse(&'static str),
-    /// The proxy answers `CLIENT INFO` itself, with the client's true address.
+    /// The proxy answers `CLIENT INFO` itself, with both ends of the client's socket.
     ShowAddress,
+    /// Answers `CLIENT INFO` as the first server does if the proxy's socket to it happens to have
+    /// the same local port as the client's. Linux allows that, as their destinations differ.
+    ShowSamePort,
 }
 
 /// Starts a proxy for the servers on these ports, and returns its port. `decide` sees each command, and may change it.
@@ -48,8 +51,9 @@ fn serve(
         let mut words = read_command(&mut from)?;
         let answer = match decide(&mut words) {
             Action::Refuse(error) => format!("-{error}\r\n").into_bytes(),
-            Action::ShowAddress => {
-                format!("+id=1 addr={} db=0\r\n", to.peer_addr().ok()?).into_bytes()
+            Action::ShowAddress => client_info(to.peer_addr().ok()?, to.local_addr().ok()?),
+            Action::ShowSamePort => {
+                client_info(to.peer_addr().ok()?, servers[0].get_ref().peer_addr().ok()?)
             }
             Action::Pass(number) => {
                 let server = &mut servers[number];
@@ -62,6 +66,10 @@ fn serve(
         };
         to.write_all(&answer).ok()?;
     }
+}
+
+fn client_info(client: SocketAddr, server: SocketAddr) -> Vec<u8> {
+    format!("+id=1 addr={client} laddr={server} db=0\r\n").into_bytes()
 }
 
 fn read_command(from: &mut impl BufRead) -> Option<Vec<Vec<u8>>> {

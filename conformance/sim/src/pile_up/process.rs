@@ -11,7 +11,7 @@ use super::throttle::{locks_in, name_of};
 use crate::deployment::Deployment;
 use crate::host::FUNCTIONS;
 use crate::io::Io;
-use crate::network::{Direction, Packet, Payload, SocketId, client_address};
+use crate::network::{Direction, Packet, Payload, SocketId, endpoints};
 
 /// What a client's clock shows at the start of a run.
 const START: Moment = Moment::from_nanos(1_000_000_000_000);
@@ -61,7 +61,7 @@ impl Process {
         let (Some((&connection, _)), now) = (found, moment(now)) else { return };
         match &packet.payload {
             Payload::Open => {
-                self.client.connected_from(connection, client_address(packet.socket), now);
+                self.client.connected_from(connection, endpoints(packet.socket), now);
             }
             Payload::Data(bytes) => self.client.received(connection, bytes, now),
             Payload::Close => {

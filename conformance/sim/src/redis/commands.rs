@@ -7,7 +7,7 @@ use fencelock_reference::Published;
 use super::resp::{Reply, number};
 use super::{Redis, State, Topology};
 use crate::io::Io;
-use crate::network::{NodeId, SocketId, client_address};
+use crate::network::{NodeId, SocketId, endpoints};
 
 pub(super) const NOAUTH: &str = "NOAUTH Authentication required.";
 pub(super) const LOADING: &str = "LOADING Redis is loading the dataset in memory";
@@ -51,7 +51,7 @@ impl Redis {
                 Reply::error("NOPERM this user has no permissions to run the 'info' command")
             }
             [b"INFO", ..] => Reply::text(self.info(node, io.now)),
-            [b"CLIENT", b"INFO"] => Reply::text(format!("id={id} addr={}\n", client_address(id))),
+            [b"CLIENT", b"INFO"] => Reply::text(format!("id={id} addr={}\n", endpoints(id).0)),
             [b"CLIENT", b"TRACKING", ..] => {
                 self.session(id).is_tracking = true;
                 Reply::ok()

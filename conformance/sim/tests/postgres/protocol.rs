@@ -11,7 +11,7 @@ use fencelock::portable::{Client, Event, LockSettings, Moment};
 use fencelock_sim::FUNCTIONS;
 use fencelock_sim::io::START;
 use fencelock_sim::ms;
-use fencelock_sim::network::{SocketId, client_address};
+use fencelock_sim::network::{SocketId, endpoints};
 use fencelock_sim::postgres::{self, Database, Endpoint};
 use fencelock_sim::rng::Rng;
 use fencelock_testserver::{Session, TestBouncer, TestPostgres};
@@ -121,7 +121,7 @@ impl Rig {
                     .insert(self.last_socket, (number, connection, Connection::open(self.port)));
                 self.clients[number].connected_from(
                     connection,
-                    client_address(self.last_socket),
+                    endpoints(self.last_socket),
                     moment,
                 );
             }

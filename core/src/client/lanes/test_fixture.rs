@@ -191,7 +191,7 @@ impl Test {
         let (script, protocol) = (backend.0.clone(), AnyProtocol::Other(Box::new(backend)));
         let mut client = Client::new(settings.into(), protocol, Tokens::draw(), "".into(), now);
         (0..3).for_each(|_| client.count_miss(LaneGroup(1), user));
-        client.lane_connected(LANE, Connected { round_trip: Duration::ZERO, local: None }, now);
+        client.lane_connected(LANE, Connected { round_trip: Duration::ZERO, endpoints: None }, now);
         let mut test = Self { client, script, now, last_call: CallId(0) };
         assert_eq!(test.duty(), None);
         test.outputs();

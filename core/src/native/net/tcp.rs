@@ -12,6 +12,7 @@ use super::silent_addresses;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::process::threads::spawn_thread;
+use crate::protocol::Endpoints;
 
 /// The idle time before TCP keepalive probes start. A peer that vanished without closing the
 /// connection is detected after another 30 s.
@@ -21,6 +22,11 @@ const NEXT_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// A server's name for error messages, without a password.
 pub(crate) type ServerLabel<'a> = &'a (dyn Display + Sync);
+
+/// Returns the addresses of both ends of `stream`, or `None` if it is no longer connected.
+pub(crate) fn endpoints(stream: &TcpStream) -> Option<Endpoints> {
+    Some(Endpoints { local: stream.local_addr().ok()?, remote: stream.peer_addr().ok()? })
+}
 
 /// Resolves a host name on a thread of its own, as the system's resolver blocks.
 async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {

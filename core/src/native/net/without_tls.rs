@@ -91,10 +91,6 @@ pub(crate) fn upgrade(
     match *settings {}
 }
 
-pub(crate) fn local_address(stream: &TcpStream) -> Option<std::net::SocketAddr> {
-    stream.local_addr().ok()
-}
-
-pub(crate) fn remote_address(stream: &TcpStream) -> Option<std::net::SocketAddr> {
-    stream.peer_addr().ok()
+pub(crate) fn tcp_stream(stream: &TcpStream) -> &TcpStream {
+    stream
 }

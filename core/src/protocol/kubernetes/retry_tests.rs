@@ -104,7 +104,7 @@ impl Simulation {
             let mut bytes = Vec::new();
             match self.client.poll_event(self.now) {
                 Some(Event::Connect(connection, _)) if self.accepts_connections => {
-                    self.client.handle(Input::Connected { connection, local: None }, self.now);
+                    self.client.handle(Input::Connected { connection, endpoints: None }, self.now);
                 }
                 Some(Event::Response { response, .. }) => self.response = Some(response),
                 Some(_) => {}

@@ -102,7 +102,7 @@ impl Login {
         protocol.submit(1, Request::Connect, Moment::NEVER, NOW);
         let Some(Event::Connect(id, dial)) = protocol.poll_event(NOW) else { panic!("no dial") };
         assert!(!dial.tls);
-        protocol.handle(Input::Connected { connection: id, local: None }, NOW);
+        protocol.handle(Input::Connected { connection: id, endpoints: None }, NOW);
         Self { protocol, id, to: dial.to }
     }
 

@@ -80,7 +80,7 @@ impl TestDriver {
     }
 
     fn accept(&mut self, connection: ConnectionId) -> Vec<String> {
-        self.handle(Input::Connected { connection, local: None })
+        self.handle(Input::Connected { connection, endpoints: None })
     }
 
     fn advance_to(&mut self, ms: u64) -> Vec<String> {

@@ -118,7 +118,7 @@ impl Simulation {
                     (self.connection, self.is_greeted) = (connection, false);
                     self.unserved.clear();
                     let input = if self.is_reachable {
-                        Input::Connected { connection, local: None }
+                        Input::Connected { connection, endpoints: None }
                     } else {
                         Input::Broken(connection, Failure::Unreachable(Error::unavailable("down")))
                     };

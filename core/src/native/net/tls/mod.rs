@@ -134,11 +134,7 @@ impl TlsSocket {
     }
 }
 
-/// The address of this end of a connection.
-pub(crate) fn local_address(stream: &TlsStream<TcpStream>) -> Option<std::net::SocketAddr> {
-    stream.get_ref().0.local_addr().ok()
-}
-
-pub(crate) fn remote_address(stream: &TlsStream<TcpStream>) -> Option<std::net::SocketAddr> {
-    stream.get_ref().0.peer_addr().ok()
+/// The TCP connection that carries `stream`.
+pub(crate) fn tcp_stream(stream: &TlsStream<TcpStream>) -> &TcpStream {
+    stream.get_ref().0
 }

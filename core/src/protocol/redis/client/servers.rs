@@ -13,7 +13,6 @@ mod slot_watch;
 mod spare;
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 pub(super) use self::identity::{is_same_server, moved};
@@ -47,7 +46,7 @@ use crate::protocol::redis::resp::Reply;
 use crate::protocol::redis::slots::slot_channel;
 use crate::protocol::redis::watermark::WatermarkScope;
 use crate::protocol::restore_log::RestoreLog;
-use crate::protocol::{Address, Dial, Failure, Replicated};
+use crate::protocol::{Address, Dial, Endpoints, Failure, Replicated};
 
 /// An event about a server, or about a request to it.
 #[derive(Debug)]
@@ -507,11 +506,11 @@ impl Servers {
     pub(super) fn connected(
         &mut self,
         number: ConnectionId,
-        local: Option<SocketAddr>,
+        endpoints: Option<Endpoints>,
         now: Moment,
     ) {
         let Some(connection) = self.connections.get(&number) else { return };
-        let socket = Connected { round_trip: now.since(connection.dialed_at), local };
+        let socket = Connected { round_trip: now.since(connection.dialed_at), endpoints };
         let times = Times { sent: now, deadline: connection.deadline };
         let server = connection.server;
         let checks_identity = self.checks_identity(number) || self.is_spare(server, number);
@@ -568,10 +567,10 @@ impl Servers {
         }
         // No bundles in a cluster, where a call must stay within one slot. None with RESP2 either:
         // such a proxy may close the connection at a command that it does not know.
-        if let (ServerId::ONLY, Some(local)) = (server, socket.local)
+        if let (ServerId::ONLY, Some(endpoints)) = (server, socket.endpoints)
             && self.all.get(&server).is_some_and(|server| !server.resp2)
         {
-            state.begin_bundling(local);
+            state.begin_bundling(endpoints);
         }
         Ok(state)
     }

@@ -172,7 +172,7 @@ fn a_server_that_has_refused_the_spare_allows_none_until_one_opens() {
         let mut driver = TestDriver::with_burst(100, 1);
         let connection = driver.dial_spare();
         assert!(driver.client.allows_spare(ServerId::ONLY));
-        driver.client.handle(Input::Connected { connection, local: None }, driver.now);
+        driver.client.handle(Input::Connected { connection, endpoints: None }, driver.now);
         driver.client.handle(Input::Received(connection, refusal.as_bytes()), driver.now);
         driver.settle();
         assert!(!driver.client.allows_spare(ServerId::ONLY), "{refusal}");

@@ -94,7 +94,7 @@ impl TestDriver {
             match self.client.poll_event(self.now) {
                 Some(Event::Connect(connection, _)) => {
                     self.open.push(connection);
-                    self.client.handle(Input::Connected { connection, local: None }, self.now);
+                    self.client.handle(Input::Connected { connection, endpoints: None }, self.now);
                 }
                 Some(Event::Close(connection) | Event::Reset(connection)) => {
                     self.open.retain(|open| *open != connection);

@@ -4,7 +4,7 @@
 //! A proxy before several servers may send a call to its first lock's server, which would then
 //! grant locks that it does not have. So acquires are bundled only after two proofs:
 //!
-//! 1. The server sees this socket's own address, so there is no proxy in between.
+//! 1. The server sees this very socket, so there is no proxy in between.
 //! 2. A bundle of releases has found many locks with different hash tags, which a proxy would have
 //!    spread over its servers. Such a bundle does no harm on any server: a lock that it does not
 //!    find is released alone. If a later bundle misses a lock, this proof is needed again.
@@ -20,6 +20,7 @@ use super::ConnectionState;
 use crate::base::clock::Moment;
 use crate::base::log::log;
 use crate::base::options::hash_tag;
+use crate::protocol::Endpoints;
 use crate::protocol::redis::call::{Call, WatermarkKey};
 use crate::protocol::redis::command::{Command, PackedArgs};
 use crate::protocol::redis::correlation::CorrelationId;
@@ -42,7 +43,7 @@ const PAUSE: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq))]
 pub(super) struct Bundles {
-    own_address: SocketAddr,
+    endpoints: Endpoints,
     allowed: Allowed,
     /// Whether a bundle of releases has ever proved that there is one server.
     was_proved: bool,
@@ -171,6 +172,19 @@ impl Bundles {
     }
 }
 
+/// Whether `info`, a reply to `CLIENT INFO`, is about the socket with these endpoints.
+///
+/// A host may give one local port to sockets with different destinations, so a proxy on this host
+/// can have this socket's address. In that case only the server's end tells the two apart. That end
+/// is not compared for another host, where NAT may rewrite it, as a Kubernetes Service does.
+fn describes_socket(info: &str, Endpoints { local, remote }: Endpoints) -> bool {
+    let address = |field: &str| -> Option<SocketAddr> {
+        info.split_whitespace().find_map(|word| word.strip_prefix(field))?.parse().ok()
+    };
+    let is_on_this_host = remote.ip().is_loopback() || remote.ip() == local.ip();
+    address("addr=") == Some(local) && (!is_on_this_host || address("laddr=") == Some(remote))
+}
+
 /// Returns the lock keys of the releases at the front of `requests`.
 fn released_keys<T>(requests: &VecDeque<Request<T>>) -> impl Iterator<Item = &str> {
     requests.iter().map_while(|request| match &request.kind {
@@ -183,11 +197,11 @@ fn released_keys<T>(requests: &VecDeque<Request<T>>) -> impl Iterator<Item = &st
 }
 
 impl<T> ConnectionState<T> {
-    /// Enables bundling, subject to the two proofs. `own_address` is the socket's local address.
-    pub(crate) fn begin_bundling(&mut self, own_address: SocketAddr) {
+    /// Enables bundling, subject to the two proofs.
+    pub(crate) fn begin_bundling(&mut self, endpoints: Endpoints) {
         self.bundles.get_or_insert_with(|| {
             Box::new(Bundles {
-                own_address,
+                endpoints,
                 allowed: Allowed::AfterAddressCheck,
                 was_proved: false,
                 paused_until: Moment::from_nanos(0),
@@ -317,13 +331,10 @@ impl<T> ConnectionState<T> {
     /// Reads the reply to `CLIENT INFO`.
     pub(super) fn handle_client_info(&mut self, reply: &Reply) {
         let Some(bundles) = self.bundles() else { return };
-        let seen = reply.text().and_then(|reply| {
-            reply.split_whitespace().find_map(|field| field.strip_prefix("addr="))?.parse().ok()
-        });
-        if seen == Some(bundles.own_address) {
+        if reply.text().is_some_and(|info| describes_socket(info, bundles.endpoints)) {
             bundles.allowed = Allowed::ReleasesFirst;
         } else {
-            log!(debug, "a connection sends no bundles, as CLIENT INFO does not show its address");
+            log!(debug, "a connection sends no bundles, as CLIENT INFO does not show its socket");
         }
     }
 

@@ -25,11 +25,15 @@ fn release(lock: usize) -> Call {
     CommandBuilder::new("c", "").release(&claim(lock, 1000))
 }
 
+fn endpoints(local: &str, remote: &str) -> Endpoints {
+    Endpoints { local: local.parse().unwrap(), remote: remote.parse().unwrap() }
+}
+
 /// Returns a connection that may bundle everything. One request is outstanding, so the next ones
 /// gather.
 fn busy_connection() -> ConnectionState<usize> {
     let mut state = ConnectionState::new(&[], Duration::from_millis(1), times());
-    state.begin_bundling(([127, 0, 0, 1], 1).into());
+    state.begin_bundling(endpoints("127.0.0.1:40000", "127.0.0.1:6379"));
     let bundles = state.bundles().unwrap();
     (bundles.allowed, bundles.has_source) = (Allowed::All, [true; 2]);
     state.call(release(999), times(), 999);
@@ -62,6 +66,28 @@ fn with_a_bundle() -> (ConnectionState<usize>, u64) {
     assert_eq!(written(&mut state), ["x0x1x2x3"]);
     feed(&mut state, &format!("${}\r\n{OWNER}\r\n", OWNER.len()));
     (state, CorrelationId::number(ids[0].0, START))
+}
+
+#[test]
+fn on_this_host_the_server_has_to_show_both_ends_of_the_socket() {
+    for (local, remote, behind_proxy) in [
+        ("127.0.0.1:40000", "127.0.0.1:6379", "127.0.0.1:7001"),
+        ("127.0.0.1:40000", "127.0.0.2:6379", "127.0.0.1:6379"),
+        ("[::1]:40000", "[::1]:6379", "[::1]:7001"),
+        ("10.0.0.5:40000", "10.0.0.5:6379", "10.0.0.6:6379"),
+    ] {
+        let describes = |info: String| describes_socket(&info, endpoints(local, remote));
+        assert!(describes(format!("id=1 addr={local} laddr={remote} db=0")), "{remote}");
+        assert!(!describes(format!("id=1 addr={local} laddr={behind_proxy} db=0")), "{remote}");
+        assert!(!describes(format!("id=1 addr={local} db=0")), "{remote}");
+    }
+}
+
+#[test]
+fn on_another_host_the_server_has_to_show_only_the_clients_end() {
+    let to_service = endpoints("10.0.0.5:40000", "10.96.0.9:6379");
+    assert!(describes_socket("id=1 addr=10.0.0.5:40000 laddr=10.0.0.6:6379 db=0", to_service));
+    assert!(!describes_socket("id=1 addr=10.0.0.7:40000 laddr=10.96.0.9:6379 db=0", to_service));
 }
 
 #[test]
