@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
@@ -45,11 +44,9 @@ def test_a_wait_that_blocks_its_own_release_logs_a_warning(
 
 
 @pytest.mark.file
-def test_the_advice_depends_on_the_kind_of_thread(name: str) -> None:
-    # This thread has run a call of `sync_to_async`, but runs none now.
-    async_to_sync(sync_to_async(threading.get_ident))()
+def test_only_the_thread_that_acquired_the_lock_gets_the_advice(name: str) -> None:
     held = lock(name).acquire()
-    with pytest.raises(fencelock.AcquireTimeoutError, match="release it before"):
+    with pytest.raises(fencelock.AcquireTimeoutError, match="release it first"):
         lock(name).acquire(timeout=0.01)
     with (
         ThreadPoolExecutor(1) as pool,
@@ -58,11 +55,18 @@ def test_the_advice_depends_on_the_kind_of_thread(name: str) -> None:
         pool.submit(lock(name).acquire, 0.01).result()
     assert "this thread acquired" not in str(anothers.value)
     held.release()
-    with ThreadPoolExecutor(1) as pool:
-        held = pool.submit(lock(name).acquire).result()
-        with pytest.raises(fencelock.AcquireTimeoutError, match="an executor with more threads"):
-            pool.submit(lock(name).acquire, 0.01).result()
-    held.release()
+
+
+@pytest.mark.file
+def test_the_advice_fits_an_executor_that_has_also_served_sync_to_async(name: str) -> None:
+    async def main() -> None:
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+        held = await sync_to_async(lock(name).acquire, thread_sensitive=False)()
+        with pytest.raises(fencelock.AcquireTimeoutError, match="in an executor"):
+            await asyncio.to_thread(lock(name).acquire, 0.01)
+        held.release()
+
+    asyncio.run(main())
 
 
 def on_a_thread(wait: Callable[[], Any]) -> Any:

@@ -6,7 +6,6 @@ synchronous code of all tasks on one thread, so there the release can't run befo
 
 from __future__ import annotations
 
-import sys
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -51,24 +50,14 @@ def refuse_behind_interrupted() -> None:
         )
 
 
-def _own_wait_advice() -> str:
-    """Returns advice for this kind of thread on how to avoid waiting for its own lock."""
-    asgiref = sys.modules.get("asgiref.sync")
-    # asgiref leaves the loop of a thread's last call behind, also after that loop has ended.
-    loop = asgiref and getattr(asgiref.SyncToAsync.threadlocal, "main_event_loop", None)
-    if loop is not None and loop.is_running():
-        runner, instead = "sync_to_async", "sync_to_async(..., thread_sensitive=False)"
-    elif threading.current_thread() is threading.main_thread():
-        return "release it before, or let another thread do so"
-    else:
-        runner, instead = "the executor", "an executor with more threads"
-    return f"{runner} may have no other thread to release it: use fencelock.aio, or {instead}"
-
-
 @contextmanager
 def explain_own_wait(key: LockKey) -> Iterator[None]:
     """Wraps a thread's wait for its own lock: logs a warning, and adds advice to a timeout."""
-    why = f"this thread acquired the lock itself; {_own_wait_advice()}"
+    why = (
+        "this thread acquired the lock itself, so release it first; in an executor, acquire and "
+        "release in one function, or use fencelock.aio or "
+        "sync_to_async(lock.acquire, thread_sensitive=False)"
+    )
     if not this_thread.leases.has_held(key, lambda lease: not lease._was_kept):
         why = (
             "a transaction keeps the lock until it ends; commit that transaction before this "
