@@ -289,14 +289,18 @@ class TestFencelock < Minitest::Test
   end
 
   def test_the_logger_may_be_changed_while_it_writes
-    writes = Queue.new
+    steps = Queue.new
     slow = Logger.new(nil)
-    slow.define_singleton_method(:add) { |*| (writes << nil) && sleep(0.05) }
+    slow.define_singleton_method(:add) do |*|
+      steps << :begun
+      sleep(0.05)
+      steps << :ended
+    end
     Fencelock.logger = slow
-    lease = lock(max_hold: 0.05).acquire
-    writes.pop
+    lock(max_hold: 0.05).acquire
+    steps.pop
     Fencelock.logger = nil
-    refute_predicate lease, :held?
+    assert_equal :ended, Array.new(steps.size) { steps.pop }.last
   ensure
     Fencelock.logger = Logger.new($stderr, level: Logger::WARN)
   end
