@@ -8,6 +8,7 @@ use fencelock::{Error, ErrorKind};
 use fencelock_testserver::{Authority, TestPostgres};
 
 use super::{Stage, connect};
+use crate::common::patient;
 
 const PASSWORD: &str = "canary:ü@/";
 const ESCAPED: &str = "canary%3A%C3%BC%40%2F";
@@ -75,7 +76,7 @@ fn several_hosts_that_refuse_a_functions_password_give_denied() {
     let stage = Stage::with_roles(TestPostgres::start());
     let url = stage.url_for("scram").replace('@', &format!("@127.0.0.1:{},", stage.server.port()));
     let function = || Ok::<_, String>(fencelock::Credentials::new("", "wrong"));
-    let options = fencelock::ClientOptions::new().credentials(function);
+    let options = patient().credentials(function);
     let error = Client::connect_with(&url, options).unwrap_err();
     assert!(error.kind() == ErrorKind::Denied && error.is_retryable(), "{error}");
 }
