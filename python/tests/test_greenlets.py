@@ -439,3 +439,36 @@ print(outcomes)
 def test_a_callback_of_the_hub_does_not_wait_behind_a_greenlet(green: Green) -> None:
     outcomes = ["refused", "timed out", "timed out", "refused"]
     assert green(CALLBACK_IN_HUB).end() == (0, f"{outcomes}\n")
+
+
+BESIDE_A_LOOP = """
+import asyncio
+import fencelock.aio
+
+client = fencelock.connect()
+held = client.lock(name).acquire()
+
+async def take():
+    async with fencelock.aio.connect() as other, other.lock(name):
+        pass
+
+def release_for_both():
+    until(lambda: client.inspect(name).waiters == 2)
+    held.release()
+
+loop = spawn(asyncio.run, take())
+until(lambda: client.inspect(name).waiters == 1)
+spawn(release_for_both)
+with client.lock(name):
+    print("acquired")
+loop.get()
+"""
+
+
+@pytest.mark.server
+def test_a_greenlet_waits_behind_a_task_of_another_greenlet(
+    program: Callable[[str], Program],
+) -> None:
+    """After an import before the patch, as with `gunicorn --preload`, greenlets share a thread."""
+    code = "import fencelock" + GEVENT + COMMON + BESIDE_A_LOOP
+    assert program(code).end() == (0, "acquired\n")

@@ -97,8 +97,9 @@ def _take_new(lock: Lock, limit: float | None, caller_id: CallerId | None) -> Le
             if lease is None:
                 raise
             return lease
-    # A callback of the hub has no `hub` to wait in.
-    may_block_waiter = limit != 0 and (thread.task_waits or (has_greenlets and hub is None))
+    # A wait in a hub lets other greenlets run, one of which may have the event loop. A callback of
+    # the hub has no `hub` to wait in.
+    may_block_waiter = limit != 0 and hub is None and (thread.task_waits or has_greenlets)
     if may_block_waiter and (why := _suspended.explain_deadlock(lock)) is not None:
         # The lock may be free all the same, if the other caller's request has yet to be sent.
         if (lease := try_take(lock, None, caller_id)) is None:
