@@ -34,7 +34,7 @@ def test_a_wait_that_blocks_its_own_release_logs_a_warning(
         # If another thread releases the lease, the wait succeeds.
         lease.release()
         second = await waiting
-        with pytest.raises(fencelock.AcquireTimeoutError, match="thread_sensitive=False"):
+        with pytest.raises(fencelock.AcquireTimeoutError, match="in one function"):
             await sync_to_async(lock(name).acquire)(timeout=0.05)
         await sync_to_async(second.release)()
         await sync_to_async(lock(name).acquire(HANG_LIMIT).release)()

@@ -54,9 +54,8 @@ def refuse_behind_interrupted() -> None:
 def explain_own_wait(key: LockKey) -> Iterator[None]:
     """Wraps a thread's wait for its own lock: logs a warning, and adds advice to a timeout."""
     why = (
-        "this thread acquired the lock itself, so release it first; in an executor, acquire and "
-        "release in one function, or use fencelock.aio or "
-        "sync_to_async(lock.acquire, thread_sensitive=False)"
+        "this thread acquired the lock itself, so release it first; in an executor or "
+        "sync_to_async, acquire and release in one function, or use fencelock.aio"
     )
     if not this_thread.leases.has_held(key, lambda lease: not lease._was_kept):
         why = (
