@@ -2,10 +2,9 @@ package fencelock
 
 import (
 	"crypto/tls"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 
@@ -15,48 +14,34 @@ import (
 
 const modulePath = "github.com/fencelock/fencelock/bindings/go"
 
-// runGo runs the go command for Linux with cgo, and returns its output. The tests only list packages, as a build in
-// another folder would compile the translated module again.
-func runGo(t *testing.T, folder string, arguments ...string) string {
+// listCgoPackages returns the packages with C code that match the arguments of `go list`, for Linux with cgo.
+func listCgoPackages(t *testing.T, arguments ...string) []string {
 	t.Helper()
-	command := exec.Command("go", arguments...)
-	command.Dir = folder
+	command := exec.Command("go", append([]string{"list", "-deps", "-f", "{{if .CgoFiles}}{{.ImportPath}}{{end}}"}, arguments...)...)
 	command.Env = append(command.Environ(), "GOOS=linux", "GOARCH="+runtime.GOARCH, "CGO_ENABLED=1", "GOFLAGS=")
 	var log strings.Builder
 	command.Stderr = &log
 	output, err := command.Output()
 	if err != nil {
-		t.Fatalf("go %v: %v\n%s", arguments, err, &log)
+		t.Fatalf("go list %v: %v\n%s", arguments, err, &log)
 	}
-	return string(output)
+	return strings.Fields(string(output))
 }
 
-func TestAVendoredCopyHasTheFallbackLibrary(t *testing.T) {
-	here, err := os.Getwd()
-	testredis.Must(t, err)
-	project := t.TempDir()
-	source := "package main\nimport _ \"" + modulePath + "\"\nfunc main() {}\n"
-	testredis.Must(t, os.WriteFile(filepath.Join(project, "main.go"), []byte(source), 0o600))
-	runGo(t, project, "mod", "init", "shop")
-	runGo(t, project, "mod", "edit", "-require="+modulePath+"@v0.1.0", "-replace="+modulePath+"="+here)
-	runGo(t, project, "mod", "vendor")
-
-	flags := runGo(t, project, "list", "-mod=vendor", "-f", `{{join .CgoLDFLAGS "\n"}}`, modulePath+"/internal/native")
-	for flag := range strings.Lines(flags) {
-		folder, isFolder := strings.CutPrefix(strings.TrimSpace(flag), "-L")
-		if _, err := os.Stat(filepath.Join(folder, "libfencelock.a")); isFolder && err == nil && strings.Contains(folder, "vendor") {
-			return
+func TestOnlyTheBuildTagLinksTheLibrary(t *testing.T) {
+	for _, name := range listCgoPackages(t, "./...") {
+		if strings.HasPrefix(name, modulePath) {
+			t.Errorf("a default build compiles the C code of %s", name)
 		}
 	}
-	t.Fatalf("the linker finds no vendored libfencelock.a by these flags:\n%s", flags)
+	if packages := listCgoPackages(t, "-tags=fencelock_native", "."); !slices.Contains(packages, modulePath+"/internal/native") {
+		t.Errorf("a build with the tag lacks the library: only %q have C code", packages)
+	}
 }
 
-func TestAStaticBuildHasNoCgoUnlessItAsksForTheLibrary(t *testing.T) {
-	for tags, wantsCgo := range map[string]bool{"": true, "netgo,osusergo": false, "netgo,osusergo,fencelock_native": true} {
-		packages := runGo(t, ".", "list", "-deps", "-tags="+tags, "-f", "{{if .CgoFiles}}{{.ImportPath}}{{end}}", ".")
-		if strings.Contains(packages, "/internal/native") != wantsCgo || !wantsCgo && packages != "" {
-			t.Errorf("with the tags %q, these packages have C code: %q", tags, packages)
-		}
+func TestAStaticBuildHasNoCgo(t *testing.T) {
+	if packages := listCgoPackages(t, "-tags=netgo", "."); len(packages) != 0 {
+		t.Errorf("these packages have C code: %q", packages)
 	}
 }
 

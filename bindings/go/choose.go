@@ -11,7 +11,7 @@ import (
 // moduleVariable is the environment variable by which tests force an engine: "native" or "wasm".
 const moduleVariable = "FENCELOCK_MODULE"
 
-// buildAdvice says how a program gets the C library. Without the tag, a build succeeds even if it finds no library.
+// buildAdvice says how a program gets the C library.
 const buildAdvice = "install the C library (`make install` in a clone of fencelock), and build with cgo and " +
 	"`-tags fencelock_native`; if its PREFIX is not /usr/local, set PKG_CONFIG_PATH to PREFIX/lib/pkgconfig"
 

@@ -15,7 +15,5 @@
 // to the resource, and have the resource reject smaller ones.
 // [Lease.Fenced] has Redis do that check, and [Lease.FencedFile] does it for a file.
 //
-// FencedFile and locks in files need cgo and fencelock's C library. In your module, this command reports what is missing:
-//
-//	go run github.com/fencelock/fencelock/bindings/go/cmd/fencelock-check
+// FencedFile and locks in files need fencelock's C library. Install it, and build with cgo and -tags fencelock_native.
 package fencelock

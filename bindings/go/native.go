@@ -1,7 +1,6 @@
-//go:build cgo && (fencelock_native || (linux && !netgo))
+//go:build cgo && fencelock_native
 
 package fencelock
 
-// Clients use the C library if the linker finds it. Any cgo package makes a program depend on the system's libc, so a
-// netgo build, which is meant to be static, omits this import unless it also has the tag fencelock_native.
+// This import links the C library, and sets engine.Native.
 import _ "github.com/fencelock/fencelock/bindings/go/internal/native"

@@ -1,4 +1,4 @@
-//go:build cgo
+//go:build cgo && fencelock_native
 
 package native
 
@@ -17,11 +17,12 @@ func takeError(status C.int32_t, native *C.fencelock_error) error {
 		return nil
 	}
 	defer C.fencelock_error_free(native)
-	var retryable, ambiguous, loss C.int32_t
+	var retryable, ambiguous, isServerFull, loss C.int32_t
 	var lock *C.char
 	var lockLen C.size_t
 	C.fencelock_error_retryable(native, &retryable)
 	C.fencelock_error_ambiguous(native, &ambiguous)
+	C.fencelock_internal_error_server_full(native, &isServerFull)
 	C.fencelock_error_loss(native, &loss)
 	C.fencelock_error_lock(native, &lock, &lockLen)
 	var seen *C.fencelock_inspection
@@ -36,7 +37,7 @@ func takeError(status C.int32_t, native *C.fencelock_error) error {
 		Loss:         int(loss),
 		Retryable:    retryable != 0,
 		Ambiguous:    ambiguous != 0,
-		IsServerFull: C.fencelock_go_is_server_full(native) != 0,
+		IsServerFull: isServerFull != 0,
 		Holder:       holder,
 	}
 }

@@ -1,9 +1,10 @@
-//go:build cgo
+//go:build cgo && fencelock_native
 
 // Package native implements the engine interface with fencelock's C library, which it links into the program.
 package native
 
 /*
+#cgo pkg-config: fencelock-static
 #cgo noescape fencelock_go_acquire
 #cgo nocallback fencelock_go_acquire
 #cgo noescape fencelock_go_release
@@ -23,7 +24,7 @@ import (
 type library struct{}
 
 func init() {
-	if C.fencelock_go_is_linked() != 0 {
+	if C.fencelock_abi_version() == C.FENCELOCK_ABI_VERSION {
 		engine.Native = library{}
 	}
 }
