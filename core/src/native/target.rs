@@ -22,7 +22,6 @@ use crate::process::platform::NATIVE;
 use crate::protocol::Protocol;
 use crate::protocol::factory::{AnyProtocol, Factory, Resources};
 use crate::protocol::memory::Stores;
-use crate::protocol::times::TIMED;
 
 /// The stores of `memory:` URLs. A forked child begins without any.
 static MEMORY: PerProcess<Stores> = PerProcess::new();
@@ -71,7 +70,7 @@ impl Target {
             // open.
             return Err(Error::closed());
         }
-        let client = TIMED.to_owned() + &token::client_id()?;
+        let client = token::client_id()?;
         let options = &options.with_credential_cache();
         Ok(Session::new(|waker, sink| {
             let (protocol, store, dialer) = match self {

@@ -61,7 +61,6 @@ use crate::client::{
 use crate::decisions::attempt::WaitLimit;
 use crate::decisions::listing::Selection;
 use crate::protocol::factory::Factory;
-use crate::protocol::times::TIMED;
 use crate::protocol::{Input, Protocol};
 
 /// An action that the host must perform, or an outcome that it must report to its users.
@@ -204,7 +203,7 @@ impl Client {
         host: HostFunctions,
         now: Moment,
     ) -> Result<Self> {
-        let id = TIMED.to_owned() + &client_id_from((host.random)());
+        let id = client_id_from((host.random)());
         Self::with_tokens(url, options, host, id, Tokens::Random(host.random), now)
     }
 

@@ -3,10 +3,6 @@
 
 use std::time::Duration;
 
-/// The prefix of a client's id. The release `25b98b47` shows how long a client has waited only if
-/// its id has this prefix. No later release reads it.
-pub(crate) const TIMED: &str = "t:";
-
 /// How far a timestamp may be ahead of the clock, in µs. Clocks differ a little, and last + 1 may
 /// exceed the time.
 const MAX_MICROS_AHEAD: u64 = 2_000_000;

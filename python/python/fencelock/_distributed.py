@@ -539,8 +539,7 @@ class DistributedLock:
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         """Restores the options from a pickle. The copy holds no lease."""
-        # A pickle of an earlier version has no `until_commit`.
-        self.__dict__.update({"_until_commit": True} | state)
+        self.__dict__.update(state)
         self._init_process_state()
 
     @hiding_passwords

@@ -117,7 +117,6 @@ pub(super) fn abbreviate(word: &[u8]) -> String {
     let text = String::from_utf8_lossy(word);
     let parts = text.split(' ').map(|part| match part.char_indices().nth(26) {
         _ if part.starts_with("fl1-") => part.chars().take(8).collect(),
-        _ if part.starts_with("t:") => format!("{}…{}", &part[..6], part.get(24..).unwrap_or("")),
         Some((end, _)) => format!("{}…", part[..end].escape_debug()),
         None => part.escape_debug().to_string(),
     });

@@ -310,10 +310,10 @@ fn waiter_keeps_its_place(kind: Kind, query: &str) {
             assert!(early.join().unwrap() < late.join().unwrap(), "has waited: {has_waited}");
         });
         eventually("the replaced connections are closed", || {
-            let counts: Vec<String> = stage.query("PUBSUB CHANNELS fl:c:t:*");
+            let channels: Vec<String> = stage.query("PUBSUB CHANNELS fl:c:*");
             let count =
                 |channel| stage.query::<(String, u64)>(&format!("PUBSUB NUMSUB {channel}")).1;
-            counts.iter().all(|channel| count(channel) <= 1)
+            channels.iter().all(|channel| channel == "fl:c:forced" || count(channel) <= 1)
         });
     }
 }

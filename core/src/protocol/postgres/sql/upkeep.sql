@@ -32,7 +32,8 @@ BEGIN
         ORDER BY w.ticket, w.token LIMIT most;
 END $$;
 
--- Returns the next 2,000 names, and whether each lock may be held or waited for.
+-- Returns the next 2,000 names, and whether each lock may be held or waited for. Clients send names.sql instead, but
+-- they report a schema of version 7 without this function as damaged.
 CREATE OR REPLACE FUNCTION fencelock.names(after text) RETURNS TABLE (name text, in_use boolean) LANGUAGE plpgsql AS $$
 DECLARE now bigint := fencelock.clock();
 BEGIN
