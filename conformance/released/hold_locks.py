@@ -58,6 +58,9 @@ for name in ("free", "{tenant}:free", "free:{}", "frei-ü"):
         facts.append(["free", name, released.fence])
 for name in ("exclusive", "queue", "billing@monday", "a/b%ü"):
     hold(client.lock(name, ttl=TTL, label="old holder"), "old holder")
+members = [client.lock(name, ttl=TTL, label="old set") for name in ("cart1", "cart2")]
+held_set = client.lock_all(members).acquire(timeout=30)
+facts += [["holder", lease.name, lease.fence, lease.slot, "old set"] for lease in held_set]
 for label in ("first waiter", "second waiter"):
     join_queue("queue", label)
 

@@ -1,6 +1,6 @@
-"""Has the installed package write the same locks to each backend, and saves them in stores/RELEASE.
+"""Has the last release's package write the same locks to each backend, and saves them in stores/.
 
-    .venv/bin/python conformance/released/write_stores.py RELEASE STORE…
+README.md has the command, under "After a release".
 
 Beside each store, BACKEND.facts has what the release's own client reported, with tabs between:
 
@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import http.client
 import json
+import socket
 import sqlite3
 import ssl
 import subprocess
@@ -26,11 +27,13 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from pathlib import Path
 from urllib.parse import parse_qsl, urlsplit
 
 import fencelock
+import redis
 from kazoo.client import KazooClient
 
 HERE = Path(__file__).resolve().parent
@@ -59,6 +62,8 @@ end
 return cjson.encode(commands)
 """
 
+LOCK_ONCE = "import fencelock, sys\nwith fencelock.connect(sys.argv[1]).lock(sys.argv[2]): pass"
+
 GUARDED_TABLE = """
 CREATE TABLE invoice (id integer, total integer);
 INSERT INTO invoice VALUES (17, 0);
@@ -71,8 +76,13 @@ def run(*command: str | Path) -> str:
     return subprocess.check_output(command, text=True)
 
 
+def write_text(file: Path, text: str) -> None:
+    """Writes the text without this machine's name, which is a part of each default label."""
+    file.write_text(text.replace(f"{socket.gethostname()} pid=", "host pid="))
+
+
 def write_rows(file: Path, rows: Iterable[Iterable[object]]) -> None:
-    file.write_text("".join("\t".join(map(str, row)) + "\n" for row in rows))
+    write_text(file, "".join("\t".join(map(str, row)) + "\n" for row in rows))
 
 
 @contextmanager
@@ -92,8 +102,7 @@ def holding_locks(url: str, facts: Path) -> Iterator[list[list[str]]]:
 
 def write_old_name(path: str) -> int:
     """Leaves a name that the file's next client deletes as unused, and returns its fence."""
-    lock_once = "import fencelock, sys\nwith fencelock.connect(sys.argv[1]).lock('tidied'): pass"
-    run(sys.executable, "-c", lock_once, f"file:{path}")
+    run(sys.executable, "-c", LOCK_ONCE, f"file:{path}", "tidied")
     with closing(sqlite3.connect(path)) as store, store:
         store.execute("UPDATE lock SET fence = fence - 3600 * 1000000")
         store.execute("DELETE FROM meta WHERE key = 'tidy_due'")
@@ -116,10 +125,32 @@ def save_file(folder: Path) -> None:
             store.backup(copy)
 
 
-def save_redis(folder: Path) -> None:
-    with private_server("debug") as url, holding_locks(url, folder / "redis.facts"):
+def save_redis(folder: Path, name: str = "redis", *settings: str) -> None:
+    with private_server("debug", *settings) as url, holding_locks(url, folder / f"{name}.facts"):
         commands = json.loads(run("redis-cli", "-u", url, "EVAL", REDIS_COMMANDS, "0"))
-        write_rows(folder / "redis.tsv", commands)
+        write_rows(folder / f"{name}.tsv", commands)
+
+
+def save_evicting_redis(folder: Path) -> None:
+    """Saves the keys of a server that may evict, on which clients use the eviction guard."""
+    save_redis(folder, "evicting-redis", "--maxmemory", "1gb", "--maxmemory-policy", "volatile-lru")
+
+
+def save_default_pause(folder: Path) -> None:
+    """Saves the key and value of the default pause's memo: during a pause, and after it."""
+    key = "fl:c:{0}pause:fl:w"
+    with private_server("debug") as url, redis.Redis.from_url(url) as server:
+        # A server without the pause's script counts as newly started.
+        server.script_flush()
+        with ThreadPoolExecutor() as pool:
+            locking = pool.submit(run, sys.executable, "-c", LOCK_ONCE, url, "a")
+            while not server.exists(key) and not locking.done():
+                time.sleep(0.01)
+            during = run("redis-cli", "-u", url, "GET", key).strip()
+            locking.result()
+        after = run("redis-cli", "-u", url, "GET", key).strip()
+    assert during != after, "the pause was over before its memo was read"
+    write_rows(folder / "default-pause.tsv", [[key, during], [key, after]])
 
 
 def save_recovery_pause(folder: Path) -> None:
@@ -146,7 +177,7 @@ def save_postgres(folder: Path) -> None:
         dump = run("pg_dump", url, "--inserts", "--no-owner").splitlines(keepends=True)
         # Lines with a backslash are commands for psql, and only newer servers have this setting.
         kept = [line for line in dump if not line.startswith(("\\", "SET transaction_timeout"))]
-        (folder / "postgres.sql").write_text("".join(kept))
+        write_text(folder / "postgres.sql", "".join(kept))
 
 
 def save_zookeeper(folder: Path) -> None:
@@ -187,7 +218,7 @@ def save_kubernetes(folder: Path) -> None:
         # The server that loads a Lease assigns these.
         for field in ("namespace", "uid", "resourceVersion", "managedFields"):
             del lease["metadata"][field]
-    (folder / "kubernetes.json").write_text(json.dumps(leases, indent=2) + "\n")
+    write_text(folder / "kubernetes.json", json.dumps(leases, indent=2) + "\n")
 
 
 def save_fenced_file(folder: Path) -> None:
@@ -204,6 +235,8 @@ def save_fenced_file(folder: Path) -> None:
 STORES = {
     "file": save_file,
     "redis": save_redis,
+    "evicting-redis": save_evicting_redis,
+    "default-pause": save_default_pause,
     "recovery-pause": save_recovery_pause,
     "postgres": save_postgres,
     "zookeeper": save_zookeeper,
@@ -212,10 +245,13 @@ STORES = {
 }
 
 
-def main(release: str = "", *stores: str) -> None:
+def main(*stores: str) -> None:
     if not stores or set(stores) - set(STORES):
-        sys.exit(f"name a release, and the stores whose format it has changed: {' '.join(STORES)}")
-    folder = HERE / "stores" / release
+        sys.exit(f"name the stores whose format the release has changed: {' '.join(STORES)}")
+    commit = (HERE / "commit").read_text().strip()
+    if commit not in Path(fencelock.__file__).parts:
+        sys.exit(f"{fencelock.__file__} is not the release's package: see {HERE / 'README.md'}")
+    folder = HERE / "stores" / commit[:8]
     folder.mkdir(exist_ok=True)
     for store in stores:
         STORES[store](folder)

@@ -25,7 +25,7 @@ fn configure(server: &TestServer, name: &str, value: &str) {
     redis::cmd("CONFIG").arg(("SET", name, value)).exec(&mut server.connection()).unwrap();
 }
 
-fn set_policy(server: &TestServer, policy: &str) {
+pub(crate) fn set_policy(server: &TestServer, policy: &str) {
     configure(server, "maxmemory", LIMIT);
     configure(server, "maxmemory-policy", policy);
 }
@@ -49,7 +49,7 @@ fn fill(server: &TestServer) {
     });
 }
 
-fn evict(server: &TestServer) {
+pub(crate) fn evict(server: &TestServer) {
     fill(server);
     configure(server, "maxmemory", LIMIT);
 }
@@ -204,7 +204,7 @@ fn the_memo_of_the_recovery_pause_expires_only_where_it_cannot_be_evicted() {
 #[test]
 fn what_a_client_without_the_guard_releases_stays_free() {
     let stage = Stage::new();
-    // This client has seen another policy, and sends the scripts that earlier releases send.
+    // This client has seen another policy, and sends its scripts without the guard.
     let unguarded = connect(&stage.url());
     set_policy(&stage.server, "volatile-lru");
     let client = connect(&stage.url());

@@ -10,6 +10,7 @@ mod fixture;
 mod zookeeper;
 
 use std::fs;
+use std::time::{Duration, Instant};
 
 use fencelock::blocking::Client;
 use fencelock::{ClientOptions, ErrorKind, FencedFile, TokenAction};
@@ -17,6 +18,7 @@ use fencelock_testserver::{TestServer, create_dir};
 
 use self::fixture::{DAY_US, Fixture, fixtures, lock, saved_files};
 use crate::common::HANG_LIMIT;
+use crate::eviction::{evict, set_policy};
 
 /// Added to the saved waiters' heartbeats, which count for 30 s. Stores accept at most 60 s.
 const HEARTBEAT_EXTENSION_US: i64 = 29_000_000;
@@ -40,11 +42,11 @@ fn assert_waiters_are_served(fixture: &Fixture, client: &Client) {
 
 /// Starts a Redis with the saved keys, whose clock stands at the time of saving. Also returns a
 /// subscriber, as a waiter counts as alive only while its client listens.
-fn restore_redis(fixture: &Fixture) -> (TestServer, redis::Connection) {
+fn restore_keys(fixture: &Fixture, file: &str) -> (TestServer, redis::Connection) {
     let server = TestServer::start_with_clock();
     server.stop_clock_at(fixture.saved_wall_us);
     let (mut connection, mut listener) = (server.connection(), server.connection());
-    for line in fs::read_to_string(fixture.folder.join("redis.tsv")).unwrap().lines() {
+    for line in fs::read_to_string(fixture.folder.join(file)).unwrap().lines() {
         let words: Vec<&str> = line.split('\t').collect();
         redis::cmd(words[0]).arg(&words[1..]).exec(&mut connection).unwrap();
         if let Some(waiting) = words[2].strip_prefix('@') {
@@ -52,6 +54,25 @@ fn restore_redis(fixture: &Fixture) -> (TestServer, redis::Connection) {
         }
     }
     (server, listener)
+}
+
+fn restore_redis(fixture: &Fixture) -> (TestServer, redis::Connection) {
+    restore_keys(fixture, "redis.tsv")
+}
+
+fn restore_evicting_redis(fixture: &Fixture) -> (TestServer, redis::Connection) {
+    let (server, listener) = restore_keys(fixture, "evicting-redis.tsv");
+    set_policy(&server, "volatile-lru");
+    (server, listener)
+}
+
+/// Stops expecting what the eviction guard doesn't protect: queues, fixed expiries and free locks.
+fn expect_only_guarded(fixture: &mut Fixture) {
+    fixture.waiters.clear();
+    for (name, _) in &fixture.fixed {
+        fixture.holders.remove(name);
+    }
+    fixture.fences.retain(|name, _| fixture.holders.contains_key(name));
 }
 
 /// Returns the fixtures with fixed expiries, fence marks and a watermark, which came together.
@@ -71,6 +92,61 @@ fn the_redis_keys_of_each_release_open_whole() {
         assert_waiters_are_served(&fixture, &client);
         server.stop_clock_at(fixture.saved_wall_us - DAY_US);
         fixture.assert_fences_and_jobs(&client);
+    }
+}
+
+#[test]
+fn the_keys_of_an_evicting_redis_open_whole() {
+    for fixture in fixtures("evicting-redis") {
+        let (server, _listener) = restore_evicting_redis(&fixture);
+        let client = connect(&server.url());
+        fixture.assert_leases_and_queues(&client);
+        assert_waiters_are_served(&fixture, &client);
+        server.stop_clock_at(fixture.saved_wall_us - DAY_US);
+        fixture.assert_fences_and_jobs(&client);
+    }
+}
+
+#[test]
+fn the_saved_keys_of_the_eviction_guard_restore_evicted_locks() {
+    for mut fixture in fixtures("evicting-redis") {
+        let (server, _listener) = restore_evicting_redis(&fixture);
+        evict(&server);
+        expect_only_guarded(&mut fixture);
+        for name in fixture.fences.keys() {
+            let exists = redis::Cmd::exists(name).query(&mut server.connection());
+            assert_eq!(exists, Ok(false), "{name} was not evicted");
+        }
+        let client = connect(&server.url());
+        fixture.assert_leases_and_queues(&client);
+        // Only the saved records can now make the fences grow: the watermark is evicted, too.
+        evict(&server);
+        server.stop_clock_at(fixture.saved_wall_us - DAY_US);
+        fixture.assert_fences_and_jobs(&client);
+    }
+}
+
+#[test]
+fn the_saved_ledger_of_the_eviction_guard_leads_to_the_keys_of_expired_leases() {
+    for mut fixture in fixtures("evicting-redis") {
+        let (server, _listener) = restore_evicting_redis(&fixture);
+        expect_only_guarded(&mut fixture);
+        let count_lasting = |name: &str| {
+            let mut connection = server.connection();
+            let side_keys = ["f", "h", "i"].map(|letter| format!("{{{name}}}:fl:{letter}"));
+            side_keys
+                .iter()
+                .filter(|key| redis::Cmd::pttl(key).query(&mut connection) == Ok(-1))
+                .count()
+        };
+        assert!(fixture.fences.keys().all(|name| count_lasting(name) >= 2));
+        server.stop_clock_at(fixture.saved_wall_us + DAY_US);
+        let client = connect(&server.url());
+        // A reader's grant always sweeps the ledger, while an exclusive one only sometimes does.
+        let _lease = lock(&client, "another").shared(true).try_acquire().unwrap().unwrap();
+        for name in fixture.fences.keys() {
+            assert_eq!(count_lasting(name), 0, "keys of {name} stay for good");
+        }
     }
 }
 
@@ -158,7 +234,60 @@ fn a_recovery_pause_counts_from_the_time_in_a_saved_memo() {
         let refusal = attempt_after(55).expect_err("[broken promise] a grant in the pause");
         assert!(refusal.to_string().contains("grants no lock for another"), "{refusal}");
         assert!(attempt_after(60).unwrap());
-        assert_eq!(redis::Cmd::get(key).query(&mut connection), Ok(memo), "old clients need it");
+        assert_eq!(redis::Cmd::get(key).query(&mut connection), Ok(memo), "other clients need it");
+    }
+}
+
+/// The memo of the default recovery pause, as a release has saved it.
+struct DefaultPause {
+    key: String,
+    /// The value during the pause, which is `ID BEGAN ENDS IS_EMPTY`.
+    during: String,
+    /// The value after the pause.
+    after: String,
+}
+
+impl DefaultPause {
+    fn read_all() -> impl Iterator<Item = Self> {
+        saved_files("default-pause.tsv").into_iter().map(|file| {
+            let saved = fs::read_to_string(file).unwrap();
+            let cells: Vec<&str> = saved.split(['\t', '\n']).collect();
+            Self { key: cells[0].into(), during: cells[1].into(), after: cells[3].into() }
+        })
+    }
+
+    /// Stores `memo` on a server that would make no pause without it, and asserts that a new client
+    /// waits as long as the saved pause lasted.
+    fn assert_is_awaited(&self, server: &TestServer, memo: &str) {
+        let time_ms = |at| self.during.split(' ').nth(at).unwrap().parse::<i64>().unwrap();
+        let length = Duration::from_millis((time_ms(2) - time_ms(1)).try_into().unwrap());
+        assert!(length >= Duration::from_secs(1), "the saved pause lasts {length:?}");
+        // With a stopped clock, the whole pause is left whenever the client connects.
+        server.stop_clock_at(time_ms(1) * 1000);
+        redis::Cmd::set(&self.key, memo).exec(&mut server.connection()).unwrap();
+        let start = Instant::now();
+        let client = connect(&server.url());
+        let _lease = lock(&client, "a").acquire_timeout(HANG_LIMIT).unwrap();
+        assert!(start.elapsed() >= length, "[broken promise] a grant in the pause");
+    }
+}
+
+#[test]
+fn the_default_pause_in_a_saved_memo_is_awaited() {
+    for pause in DefaultPause::read_all() {
+        let server = TestServer::start_with_clock();
+        // Under the saved id, the memo would begin a new pause. A server's id can't be set.
+        let info: redis::InfoDict = redis::cmd("INFO").query(&mut server.connection()).unwrap();
+        let id: String = info.get("run_id").unwrap();
+        let (_, rest) = pause.during.split_once(' ').unwrap();
+        pause.assert_is_awaited(&server, &format!("{id} {rest}"));
+    }
+}
+
+#[test]
+fn the_saved_memo_of_another_server_begins_a_default_pause() {
+    for pause in DefaultPause::read_all() {
+        pause.assert_is_awaited(&TestServer::start_with_clock(), &pause.after);
     }
 }
 

@@ -13,15 +13,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
 
-REMOVED = {
-    "fencelock_inspection_fence",
-    "fencelock_inspection_foreign",
-    "fencelock_inspection_holder",
-    "fencelock_inspection_label",
-    "fencelock_inspection_remaining_ms",
-    "fencelock_inspection_slot",
-    "fencelock_inspection_ttl_ms",
-}
+REMOVED: set[str] = set()
 """The functions of the last release that are removed on purpose. CHANGELOG.md has the steps."""
 
 

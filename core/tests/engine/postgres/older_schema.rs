@@ -116,7 +116,7 @@ fn with_dump_of(release: &str) -> Stage {
 
 #[test]
 fn sets_are_extended_restored_and_released_on_each_released_schema() {
-    for release in ["ef130c7e", "d5c6ccda", "e043aae4"] {
+    for release in ["ef130c7e", "d5c6ccda", "e043aae4", "0d297839"] {
         let stage = with_dump_of(release);
         let mut session = stage.session();
         session.run("SELECT fencelock.use(30000); UPDATE fencelock.boot SET opens = 0");

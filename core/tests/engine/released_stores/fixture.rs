@@ -24,7 +24,7 @@ pub(super) struct Fixture {
     /// The greatest fence of each lock.
     pub(super) fences: BTreeMap<String, u64>,
     /// The fence, slot and label of each holder.
-    holders: BTreeMap<String, BTreeSet<(u64, u16, String)>>,
+    pub(super) holders: BTreeMap<String, BTreeSet<(u64, u16, String)>>,
     /// The labels of the waiters, in order.
     pub(super) waiters: BTreeMap<String, Vec<String>>,
     /// The job and tick of each finished job.
