@@ -163,10 +163,10 @@ have_go_link_anew() {
     export GOFLAGS
 }
 
-# Vets the Go packages below this folder, except the module's translation: it is generated, and has 100,000 lines.
+# Vets the Go packages below this folder, except the module's translation: it is generated, and has over 500,000 lines.
 vet_go() {
     local packages
-    mapfile -t packages < <("$GO" list "$@" ./... | grep -v '/internal/module$')
+    mapfile -t packages < <("$GO" list "$@" ./... | grep -Ev '/internal/module(/|$)')
     "$GO" vet "$@" "${packages[@]}"
 }
 

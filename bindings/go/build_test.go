@@ -1,8 +1,12 @@
 package fencelock
 
 import (
+	"bytes"
 	"crypto/tls"
+	"io/fs"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -42,6 +46,24 @@ func TestOnlyTheBuildTagLinksTheLibrary(t *testing.T) {
 func TestAStaticBuildHasNoCgo(t *testing.T) {
 	if packages := listCgoPackages(t, "-tags=netgo", "."); len(packages) != 0 {
 		t.Errorf("these packages have C code: %q", packages)
+	}
+}
+
+// The compiler needs about 8 KB of memory for each line of a package, and a first build has to fit into 1.5 GB.
+func TestNoGeneratedPackageIsTooLargeToCompile(t *testing.T) {
+	lines := map[string]int{}
+	testredis.Must(t, filepath.WalkDir("internal/module", func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		source, err := os.ReadFile(path)
+		lines[filepath.Dir(path)] += bytes.Count(source, []byte("\n"))
+		return err
+	}))
+	for folder, count := range lines {
+		if count > 110_000 {
+			t.Errorf("%s has %d lines; see scripts/build/split_go_module.py", folder, count)
+		}
 	}
 }
 
