@@ -81,7 +81,7 @@ def count_lines() -> tuple[int, int]:
 def main() -> None:
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 10
     subprocess.run([BENCH.parent / "scripts/setup/setup.sh", "kubernetes"], check=True)
-    cargo_build("--workspace", "--bin", "fencelock-testserver")
+    cargo_build("--workspace", "--no-default-features", "--bin", "fencelock-testserver")
     contender = python("fencelock-python", "fencelock, Python", "fencelock_py.py")
     OUT.mkdir(exist_ok=True)
     with private_server("debug", "kubernetes", *VERBS) as url:

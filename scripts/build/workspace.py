@@ -26,12 +26,15 @@ def _packages(names: str) -> list[str]:
     return [f"--package=fencelock-{name}" for name in names.split()]
 
 
+# The other packages turn on all features of the core but `aws-lc-rs`, which is slow to build.
+_CORE = ["--package=fencelock", "--no-default-features"]
+
 TIERS = {
     "demo": _packages("demo features python"),
-    "quick": ["--package=fencelock", *_packages(_QUICK)],
+    "quick": [*_CORE, *_packages(_QUICK)],
     # The part of `quick` that `make test-portable` needs. The other tests compile only on Linux.
     "portable": _packages("c demo features node python testserver"),
-    "all": ["--package=fencelock", *_packages(f"{_QUICK} {_REST}")],
+    "all": [*_CORE, *_packages(f"{_QUICK} {_REST}")],
     # These spend their time in the core, so an optimised build of it pays for itself.
     "searches": ["--profile=sim", *_packages("model reference sim")],
     # loom would change the features of the core's dependencies, and does not need the core.

@@ -27,7 +27,7 @@ COPY = TARGET / "planted" / "tree"
 _SEARCHES = "--profile=sim -p fencelock-model -p fencelock-reference -p fencelock-sim"
 # Each suite has cargo's options, and the filters that select its tests of planted bugs.
 SUITES = [
-    ("-p fencelock -p fencelock-features --lib", "::planted_"),
+    ("--no-default-features -p fencelock -p fencelock-features --lib", "::planted_"),
     (f"{_SEARCHES} --test=model", "::planted::"),
     (f"{_SEARCHES} --test=sim", "finds_ planted"),
 ]

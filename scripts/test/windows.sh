@@ -79,12 +79,12 @@ install_node_package() {
 }
 
 check_msvc() {
-    windows_msvc clippy --quiet --locked -p fencelock -p fencelock-c -p fencelock-python -p fencelock-node -- -D warnings
+    windows_msvc clippy --quiet --locked --no-default-features -p fencelock -p fencelock-c -p fencelock-python -p fencelock-node -- -D warnings
 }
 
-test_engine() { windows_cargo test --quiet --locked -p fencelock -p fencelock-bridge --lib -- --skip embedded::tests::; }
+test_engine() { windows_cargo test --quiet --locked --no-default-features -p fencelock -p fencelock-bridge --lib -- --skip embedded::tests::; }
 
-test_store() { windows_cargo test --quiet --locked -p fencelock -p fencelock-bridge --lib embedded::tests::; }
+test_store() { windows_cargo test --quiet --locked --no-default-features -p fencelock -p fencelock-bridge --lib embedded::tests::; }
 
 test_c() {
     local name ending
@@ -168,7 +168,7 @@ test_scenarios() {
 # These tests run on Linux, and share the helpers of the command's other tests.
 test_command() {
     windows_cargo build --quiet --locked -p fencelock-cli
-    cargo build --quiet --locked --workspace --bin fencelock-testserver
+    cargo build --quiet --locked --workspace --no-default-features --bin fencelock-testserver
     mkdir -p "$programs"
     cp -u "$WINDOWS_BUILT/fencelock.exe" "$programs"
     x86_64-w64-mingw32-gcc -O1 -Wall -Wextra -Werror bindings/cli/wine/actor.c -o "$programs/actor.exe" -lws2_32

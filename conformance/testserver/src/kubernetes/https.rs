@@ -62,7 +62,7 @@ impl Https {
     pub(super) fn new(port: u16, ca: &Path) -> Self {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(CertificateDer::from_pem_file(ca));
-        #[expect(deprecated, reason = "the client uses ring, too")]
+        #[expect(deprecated, reason = "ring is quicker to build")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()

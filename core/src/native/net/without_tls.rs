@@ -23,8 +23,8 @@ impl Settings {
         Err(Error::new(
             ErrorKind::Unsupported,
             "this URL needs TLS, but fencelock was built without it",
-            "enable the feature `tls` of the crate fencelock, which `default-features = false` \
-             turns off",
+            "enable the feature `aws-lc-rs` or `ring` of the crate fencelock, as \
+             `default-features = false` turns TLS off",
         ))
     }
 

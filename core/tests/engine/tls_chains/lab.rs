@@ -265,7 +265,7 @@ impl ResolvesServerCert for Shown {
 fn serve(shown: Arc<Shown>, is_postgres: bool) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
-    #[expect(deprecated, reason = "the client uses ring, too")]
+    #[expect(deprecated, reason = "ring is quicker to build")]
     let config =
         ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
     let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, SupportedProtocolVersion};
@@ -52,7 +52,7 @@ impl Settings {
         options.check()?;
         let verifier = verifier(policy, name_check)?;
         let name = server_name(options.server_name.as_deref().unwrap_or(host))?;
-        let provider = Arc::new(crypto_provider());
+        let provider = crypto_provider();
         let config = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(versions(policy))
             .map_err(|error| unusable(&error))?
@@ -85,13 +85,24 @@ impl Settings {
     }
 }
 
-/// Returns the cryptography of all connections.
-#[expect(
-    deprecated,
-    reason = "ring lacks post-quantum algorithms, but is small and needs only a C compiler"
-)]
-pub(super) fn crypto_provider() -> CryptoProvider {
-    ring::default_provider()
+/// Returns the provider that the program has installed in rustls, or else that of our features.
+/// It installs none, so the program can still install its own later.
+pub(super) fn crypto_provider() -> Arc<CryptoProvider> {
+    CryptoProvider::get_default().cloned().unwrap_or_else(|| Arc::new(built_in_provider()))
+}
+
+fn built_in_provider() -> CryptoProvider {
+    cfg_select! {
+        feature = "ring" => {
+            #[expect(deprecated, reason = "ring lacks post-quantum algorithms, but is small")]
+            rustls::crypto::ring::default_provider()
+        }
+        feature = "aws-lc-rs" => rustls::crypto::aws_lc_rs::default_provider(),
+        _ => compile_error!(
+            "the features `tls`, `postgres` and `kubernetes` of fencelock need cryptography: add \
+             its feature `aws-lc-rs`, or `ring` if the program's own rustls uses ring"
+        ),
+    }
 }
 
 fn verifier(policy: &TlsPolicy, name_check: NameCheck) -> Result<Arc<dyn ServerCertVerifier>> {
