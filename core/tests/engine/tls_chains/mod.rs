@@ -267,6 +267,27 @@ fn wildcards_and_addresses() {
 }
 
 #[test]
+fn a_name_may_end_with_a_dot() {
+    const DOTTED_HOST: &str = "db.shop.test.";
+    let lab = Lab::new();
+    let root = lab.root(CA);
+    let mut servers = Vec::new();
+    for name in [DOTTED_HOST, "db.bank.test.", "db.shop.test..", "*.test.", "."] {
+        servers.push(lab.server(&root, &format!("subjectAltName=DNS:{name}")));
+        servers.push(lab.issue("server", &format!("/CN={name}"), Some(&root), ""));
+    }
+    lab.compare_for(DOTTED_HOST, SameAsOpenssl, &[&root], &[], &servers);
+    // The dot does not take a name past a CA's constraints.
+    let limited = |constraint| lab.root(&format!("{CA} nameConstraints={constraint}"));
+    let permitting = limited("permitted;DNS:bank.test");
+    let excluding = limited("excluded;DNS:shop.test");
+    lab.compare_for(DOTTED_HOST, SameAsOpenssl, &[&permitting], &[], &servers[..1]);
+    lab.compare_for(DOTTED_HOST, Stricter("constraints"), &[&permitting], &[], &servers[1..2]);
+    lab.compare_for(DOTTED_HOST, Stricter("rejected"), &[&excluding], &[], &servers[..2]);
+    lab.finish();
+}
+
+#[test]
 fn the_settings_of_a_trusted_certificate() {
     let lab = Lab::new();
     let root = lab.root(CA);
@@ -301,6 +322,8 @@ fn where_fencelock_is_stricter_and_what_errors_say() {
     lab.compare_for(HOST, Stricter("sign with SHA-256 or SHA-384"), &[&root], &[], &weak);
     for (key, kind, words) in [
         ("short", "rsa:1024", "fewer than 2048 bits"),
+        // Only aws-lc-rs has this curve.
+        #[cfg(feature = "ring")]
         ("p521", "ec -pkeyopt ec_paramgen_curve:P-521", "algorithm that fencelock lacks"),
     ] {
         lab.key(key, kind);

@@ -51,6 +51,7 @@ impl NameCheck {
             let common_names = leaf.subject_texts(COMMON_NAME).take(most_common_names);
             names.extend(common_names.filter_map(|name| address_or_dns_name(&name)));
         }
+        let names = names.into_iter().map(without_final_dot).collect();
         let stand_in = stand_in::with_names(leaf, names)?;
         verify_server_name(&ParsedCertificate::try_from(&stand_in)?, host)?;
         Ok(address_or_dns_name(host.to_str().trim_end_matches('.')))
@@ -75,6 +76,13 @@ pub(super) fn constrained_names(
     }
     names.extend(host);
     Ok(names)
+}
+
+/// webpki skips a DNS name that ends with a dot, as those of Cloud SQL do. Name constraints still
+/// see the dot, so that no CA may sign a name which OpenSSL would find outside its constraints.
+fn without_final_dot(name: GeneralName) -> GeneralName {
+    let GeneralName::DnsName(text) = &name else { return name };
+    text.as_str().strip_suffix('.').and_then(dns_name).unwrap_or(name)
 }
 
 fn has_dns_name(names: &[GeneralName]) -> bool {
