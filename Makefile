@@ -14,7 +14,7 @@ help:
 	@echo "make test        the core, Python, Node, C and the command, on Redis and a file"
 	@echo "make test-portable  the part of make test that it runs on macOS: Python, Node and C"
 	@echo "make test-core   the verdict for a change of the core: make test, all backends, the model, the simulator, clippy"
-	@echo "make test-rest   the rest of CI: lint, Go, the JVM, Ruby, other servers, the model, the docs' examples"
+	@echo "make test-rest   the rest of CI: format, lint, Go, the JVM, Ruby, other servers, the model, the docs' examples"
 	@echo "make test-all    both, and other versions, the last release and torture; resumes where it stopped"
 	@echo "make search      new seeds, injected delays, the model, fuzzing, the newest dependencies: SEED= SECONDS=600"
 	@echo "make release-check  builds and installs the packages, tests Windows under wine, audits dependencies"
@@ -53,7 +53,7 @@ gem:
 RUN = scripts/test/run.sh $(if $(SEED),--seed $(SEED))
 
 test:
-	@scripts/setup/require.sh rust cc python node redis
+	@scripts/setup/require.sh rust c23 python node redis
 ifeq ($(shell uname -s),Linux)
 	@$(RUN) $@
 else
@@ -62,7 +62,7 @@ else
 endif
 
 test-portable:
-	@scripts/setup/require.sh rust cc python node redis
+	@scripts/setup/require.sh rust c23 python node redis
 	@$(RUN) $@
 
 test-core test-rest release-check $(PARTS):

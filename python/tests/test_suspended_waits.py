@@ -179,6 +179,7 @@ trio.run(main)
 """
 
 
+@pytest.mark.ci
 @pytest.mark.server
 @pytest.mark.unix("signals")
 def test_a_signal_handler_does_not_wait_behind_a_task_of_trio(

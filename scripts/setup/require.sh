@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks for the system's tools that a command needs. It installs the missing ones if apt-get can, and
 # otherwise lists them all.
-#   require.sh NAME…    any of: linux rust cc python node java redis clone conda
+#   require.sh NAME…    any of: linux rust cc c23 python node java redis clone conda
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"
@@ -18,6 +18,10 @@ check() {
     linux) [[ "$(uname -s)" == Linux ]] || lacks "Linux: the tests read /proc and use its clocks; make demo and make test also run on macOS" ;;
     rust) is_supported_rust cargo || lacks "Rust $OLDEST_RUST or later: run rustup update, or install it from https://rustup.rs" ;;
     cc) cc -E -x c - <<<'#include <stdio.h>' >/dev/null 2>&1 || lacks "a C compiler, as cc" "gcc libc6-dev" ;;
+    c23)
+        cc -std=c23 -E -x c - <<<'#include <stdio.h>' >/dev/null 2>&1 ||
+            lacks "a C compiler that accepts -std=c23, as cc: GCC 16, for example"
+        ;;
     clone) git ls-files --error-unmatch Makefile >/dev/null 2>&1 || lacks "git, and a clone of the repository" ;;
     conda) conda_installer >/dev/null || lacks "micromamba, from https://mamba.readthedocs.io" ;;
     redis)
@@ -42,7 +46,7 @@ check() {
         is_at_least 25 'javac ' javac --version || lacks "a JDK 25 or later"
         is_at_least 10 'Maven 3\.' mvn --version || lacks "Maven 3.10 or later"
         ;;
-    *) fail "usage: require.sh NAME…; $1 is none of: linux rust cc python node java redis clone conda" ;;
+    *) fail "usage: require.sh NAME…; $1 is none of: linux rust cc c23 python node java redis clone conda" ;;
     esac
 }
 

@@ -1,4 +1,4 @@
-"""The steps of `.ci/run`, in its three stages: `FORMAT`, `TEST` and `REST`."""
+"""The steps of `.ci/run`, in its two plans: `TEST`, and then `FORMAT` with `REST`."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ FORMAT = [
     *(_lint(part) for part in ("shell", "workflows", "c", "jvm")),
     *(_lint(part, "setup-python") for part in ("python", "docs")),
 ]
-"""The checks that need no build of the core, so that they fail within minutes."""
+"""The checks that need no build of the core, so that they fail early."""
 
 _CORE = "core/!(kubernetes|unit) conformance/!(scenarios) conformance/testserver/!(postgres)"
 # Tests in Rust with one of these in their name need more than `make test` has. A Redis that was
@@ -81,8 +81,8 @@ _NOT_QUICK = "postgres zookeeper twemproxy:: tls ci::"
 _ONLY_QUICK = " ".join(f"--skip {word}" for word in [*_NOT_QUICK.split(), "kvrocks::"])
 
 NODE_FILES = sorted(file.name.split(".")[0] for file in ROOT.glob("node/test/*.test.mts"))
-_NODE_QUICK = "process lost resume lock steps measurements deadlock diagnostics distributed error"
-_NODE_QUICK += " following hooks log options passing sets redlock-sets redlock-leftovers stack"
+NODE_QUICK = "process lost resume lock steps measurements deadlock diagnostics distributed error"
+NODE_QUICK += " following hooks log options passing sets redlock-sets redlock-leftovers stack"
 NODE_WASM = "deadlock diagnostics distributed error lock log lost measurements options otel resume"
 NODE_WASM += " second-acquire steps credentials fenced following hooks passing sets redlock-sets"
 NODE_WASM += " redlock-leftovers safety disposal"
@@ -118,7 +118,7 @@ TEST = [
         rust("core", _CORE, _ONLY_QUICK),
         with_variables(PYTHON, "FENCELOCK_TIER=quick"),
         with_variables(_ENGINE, "FENCELOCK_CONFORMANCE_WITHOUT=tools"),
-        node("node", _NODE_QUICK.split()),
+        node("node", NODE_QUICK.split()),
         with_variables(_CLI, "FENCELOCK_TIER=quick"),
         rust("core-units", "core/unit bindings/bridge/*", "--skip on_zookeeper"),
         rust("cli-units", "bindings/cli/*"),
@@ -135,17 +135,6 @@ LD_PRELOAD. The core's tests also use pidfds and seccomp, and the command's /pro
 """
 
 
-def on_server(step: Step, server: str) -> Step:
-    """Returns the suite for a server from conda-forge, in place of Debian's."""
-    kind = server.partition("-")[0]
-    variable, path = {
-        "postgres": ("POSTGRES_BIN", "bin"),
-        "kvrocks": ("KVROCKS", "bin/kvrocks"),
-    }.get(kind, ("REDIS_SERVER", f"bin/{kind}-server"))
-    setting = f'FENCELOCK_{variable}="$(tool_folder {server})/{path}"'
-    return with_variables(step, setting, f"{step.name}-on-{server}", f"setup-{server}")
-
-
 _LINT = [
     _lint("rust", "build-rust-all", Pool.CARGO),
     _lint("reference", "setup-python build-node"),
@@ -154,8 +143,6 @@ _LINT = [
     _lint("ruby", "build-ruby"),
 ]
 
-# These tests cover what later versions of Redis do differently from Debian's.
-_VERSIONS = rust("core", "core/engine", "bundles:: replicas:: one_address:: resp2:: scripts::")
 BACKENDS = [
     rust("core-rest", _CORE, f"{_NOT_QUICK} --skip kvrocks:: --skip ci::alone::", SERVERS),
     rust("core-alone", "core/engine", "ci::alone::", pool=Pool.ALONE),
@@ -166,9 +153,6 @@ BACKENDS = [
         scenarios(f"scenarios-{backend}", "engine", backend)
         for backend in ("kubernetes", "zookeeper", "postgres", "sentinel", "cluster")
     ),
-    on_server(scenarios("scenarios", "engine", "redis"), "valkey"),
-    on_server(_VERSIONS, "valkey"),
-    on_server(_VERSIONS, "redis-8"),
     rust("private-servers", "conformance/testserver/postgres", needs="setup-postgres"),
 ]
 
@@ -176,7 +160,7 @@ GO_MODULES = ["otelfencelock", "goredisfencelock", "redsync", "gocronfencelock"]
 GO_NATIVE = "-tags fencelock_native"
 # Some tests in these files need later gems than Debian's.
 RUBY_NEWER = ["redis_clients", "fenced", "credentials", "sidekiq_endings"]
-_NODE_REST = [file for file in NODE_FILES if file not in _NODE_QUICK.split()]
+_NODE_REST = [file for file in NODE_FILES if file not in NODE_QUICK.split()]
 _CLI_NEEDS = f"{SERVERS} setup-kubernetes setup-cli setup-python"
 _LANGUAGES = [
     with_variables(PYTHON, "FENCELOCK_TIER=rest", "python-rest", "setup-python setup-core"),
@@ -263,8 +247,6 @@ _OTHERS = [
         ["setup-redis", _ALL],
         CARGO,
     ),
-    # The demo replaces the installed package, so it must not use the other suites' environment.
-    script("demo", 'FENCELOCK_VENV="$CARGO_TARGET_DIR/demo-venv" make demo', _ALL, Pool.CARGO),
     # The other suites copy the Python package into place. This one builds it by pip.
     script(
         "pip-install",
@@ -282,52 +264,4 @@ _OTHERS = [
     pytest("bench-harness", "bench", "test_harness.py", "setup-python build-python"),
 ]
 
-
-def _on_redis_8(step: Step) -> Step:
-    """Returns the suite for the version of Redis that new projects use."""
-    return with_variables(on_server(step, "redis-8"), 'PATH="$TOOLS/redis-8/bin:$PATH"')
-
-
-_PAGES = "python first_steps lost_lease passing recipes schedulers services postgres"
-_EXAMPLES = " ".join(f"test_{page}.py" for page in _PAGES.split())
-_ON_REDIS_8 = [
-    _on_redis_8(step)
-    for step in (
-        with_variables(PYTHON, "FENCELOCK_TIER=quick"),
-        node("node", [*_NODE_QUICK.split(), "docs"]),
-        scenarios("scenarios-bindings", "python-sync,python-aio,node", "redis", "quick"),
-        pytest(
-            "docs",
-            "conformance/docs",
-            f"{_EXAMPLES} -k 'not (.go or go_project or .rb or .java)'",
-            f"{SERVERS} build-node",
-            3,
-        ),
-    )
-]
-
-
-def _on_newest_ruby(file: str, tests: str = "") -> Step:
-    """Returns a file of Ruby's tests for the newest Ruby, with the newer Rails and Sidekiq."""
-    step = ruby(
-        file, "newest-gems newer-rails newer-gems", f"ruby-{file}-newest".replace("_", "-"), tests
-    )
-    # Debian keeps redis-namespace outside the folder of the gems.
-    variables = (
-        'PATH="$TOOLS/ruby-4.0/bin:$PATH"; RUBYLIB="$TOOLS/newest-gems/usr/lib/ruby/vendor_ruby"'
-    )
-    return with_variables(step, variables, needs="setup-newest-gems")
-
-
-# The railtie's tests are left out: they need more gems with a part in C.
-_RUBY_FILES = "fencelock active_job advisory_locks advisory_rollout job_lock job_transactions"
-_RUBY_FILES += " measurements handover leases safety transactions rails_examples"
-_RUBY_FILES += " mistakes"
-_NEWEST_RUBY = [
-    *(_on_newest_ruby(file) for file in (*_RUBY_FILES.split(), *RUBY_NEWER)),
-    # The excluded tests only wait for the core's timers of 20 and 30 s.
-    _on_newest_ruby("transaction_programs", "--exclude /has_a_default_timeout/"),
-    _on_newest_ruby("sidekiq", "--exclude /crashed_worker/"),
-]
-
-REST = [*_LINT, *BACKENDS, *_LANGUAGES, *_OTHERS, *_ON_REDIS_8, *_NEWEST_RUBY]
+REST = [*_LINT, *BACKENDS, *_LANGUAGES, *_OTHERS]

@@ -12,6 +12,7 @@ from suites import (
     PREBUILT,
     go,
     node,
+    pytest,
     ruby,
     rust,
     scenarios,
@@ -36,6 +37,17 @@ def _alone(name: str, command: str, needs: str = "") -> Step:
     return script(name, command, f"{_EVERYTHING} {needs}", Pool.ALONE)
 
 
+def _on_server(step: Step, server: str) -> Step:
+    """Returns the suite for a server from conda-forge, in place of Debian's."""
+    kind = server.partition("-")[0]
+    variable, path = {
+        "postgres": ("POSTGRES_BIN", "bin"),
+        "kvrocks": ("KVROCKS", "bin/kvrocks"),
+    }.get(kind, ("REDIS_SERVER", f"bin/{kind}-server"))
+    setting = f'FENCELOCK_{variable}="$(tool_folder {server})/{path}"'
+    return with_variables(step, setting, f"{step.name}-on-{server}", f"setup-{server}")
+
+
 def _engine(backends: str, variant: str, setting: str) -> Step:
     step = scenarios(f"scenarios-{variant}", "engine", backends)
     return with_variables(step, f"FENCELOCK_CONFORMANCE_{setting}")
@@ -50,16 +62,16 @@ def _torture(name: str, backend: str, report: str) -> Step:
 _ON_REDIS = rust(
     "engine", "core/engine", "--skip postgres --skip zookeeper --skip kvrocks::", ci.SERVERS
 )
+_REDIS_SERVERS = ["valkey", "redis-8", "redis-6.2"]
 _SERVERS = [
-    *(ci.on_server(_ON_REDIS, server) for server in ("valkey", "redis-8", "redis-6.2")),
-    ci.on_server(rust("engine", "core/engine", "--ignored kvrocks::"), "kvrocks"),
-    ci.on_server(rust("engine", "core/engine", "postgres::", ci.SERVERS), "postgres-18"),
+    *(_on_server(_ON_REDIS, server) for server in _REDIS_SERVERS),
+    _on_server(rust("engine", "core/engine", "--ignored kvrocks::"), "kvrocks"),
+    _on_server(rust("engine", "core/engine", "postgres::", ci.SERVERS), "postgres-18"),
     rust("engine-idle", "core/engine", "--ignored postgres::", ci.SERVERS),
     rust("kubernetes-slow", "core/kubernetes", "slow::", "setup-kubernetes"),
-    ci.on_server(scenarios("scenarios", "engine", "redis"), "redis-8"),
-    ci.on_server(scenarios("scenarios", "engine", "redis"), "redis-6.2"),
-    ci.on_server(scenarios("scenarios", "engine", "postgres"), "postgres-18"),
-    ci.on_server(scenarios("scenarios-groups", "engine", "sentinel,cluster"), "valkey"),
+    *(_on_server(scenarios("scenarios", "engine", "redis"), server) for server in _REDIS_SERVERS),
+    _on_server(scenarios("scenarios", "engine", "postgres"), "postgres-18"),
+    _on_server(scenarios("scenarios-groups", "engine", "sentinel,cluster"), "valkey"),
     *(_engine("redis", via, f"VIA={via}") for via in ("tls", "unix", "resp2")),
     _engine("zookeeper", "ensemble", "ENSEMBLE=3"),
     _engine("postgres", "pooler", "POOLER=transaction"),
@@ -73,7 +85,7 @@ _SERVERS = [
     ),
     _long(ci.REFERENCE),
     # The oracle needs a server clock that is frozen to the µs, and later servers use several.
-    ci.on_server(ci.REFERENCE, "redis-6.2"),
+    _on_server(ci.REFERENCE, "redis-6.2"),
     rust(
         "sim-zookeeper",
         "conformance/sim/*",
@@ -115,6 +127,54 @@ _LANGUAGES = [
     dataclasses.replace(_RUBY_OTEL, needs=["setup-gems", "build-ruby"]),
 ]
 
+
+def _on_redis_8(step: Step) -> Step:
+    """Returns the suite for the version of Redis that new projects use."""
+    return with_variables(_on_server(step, "redis-8"), 'PATH="$TOOLS/redis-8/bin:$PATH"')
+
+
+_PAGES = "python first_steps lost_lease passing recipes schedulers services postgres"
+_EXAMPLES = " ".join(f"test_{page}.py" for page in _PAGES.split())
+_ON_REDIS_8 = [
+    _on_redis_8(step)
+    for step in (
+        with_variables(ci.PYTHON, "FENCELOCK_TIER=quick"),
+        node("node", [*ci.NODE_QUICK.split(), "docs"]),
+        scenarios("scenarios-bindings", "python-sync,python-aio,node", "redis", "quick"),
+        pytest(
+            "docs",
+            "conformance/docs",
+            f"{_EXAMPLES} -k 'not (.go or go_project or .rb or .java)'",
+            f"{ci.SERVERS} build-node",
+            3,
+        ),
+    )
+]
+
+
+def _on_newest_ruby(file: str, tests: str = "") -> Step:
+    """Returns a file of Ruby's tests for the newest Ruby, with the newer Rails and Sidekiq."""
+    step = ruby(
+        file, "newest-gems newer-rails newer-gems", f"ruby-{file}-newest".replace("_", "-"), tests
+    )
+    # Debian keeps redis-namespace outside the folder of the gems.
+    variables = (
+        'PATH="$TOOLS/ruby-4.0/bin:$PATH"; RUBYLIB="$TOOLS/newest-gems/usr/lib/ruby/vendor_ruby"'
+    )
+    return with_variables(step, variables, needs="setup-newest-gems")
+
+
+# The railtie's tests are left out: they need more gems with a part in C.
+_RUBY_FILES = "fencelock active_job advisory_locks advisory_rollout job_lock job_transactions"
+_RUBY_FILES += " measurements handover leases safety transactions rails_examples"
+_RUBY_FILES += " mistakes"
+_NEWEST_RUBY = [
+    *(_on_newest_ruby(file) for file in (*_RUBY_FILES.split(), *ci.RUBY_NEWER)),
+    # The excluded tests only wait for the core's timers of 20 and 30 s.
+    _on_newest_ruby("transaction_programs", "--exclude /has_a_default_timeout/"),
+    _on_newest_ruby("sidekiq", "--exclude /crashed_worker/"),
+]
+
 _BACKENDS = "redis file sentinel cluster zookeeper kubernetes postgres"
 _TORTURE = [
     with_variables(
@@ -123,8 +183,8 @@ _TORTURE = [
         needs="setup-torture",
     ),
     *(_torture(f"torture-{backend}", backend, backend) for backend in _BACKENDS.split()),
-    ci.on_server(_torture("torture", "redis", "valkey"), "valkey"),
-    ci.on_server(_torture("torture", "postgres", "postgres-18"), "postgres-18"),
+    _on_server(_torture("torture", "redis", "valkey"), "valkey"),
+    _on_server(_torture("torture", "postgres", "postgres-18"), "postgres-18"),
 ]
 
 _CLIPPY = "cargo clippy --quiet --locked {} -- -D warnings"
@@ -132,6 +192,7 @@ _CHECKS = {
     "macos": "scripts/lint/macos.sh",
     "uniffi": "scripts/build/uniffi.sh --compare",
     "without-features": "cargo test --locked -p fencelock --no-default-features --lib target",
+    "lint-default-features": _CLIPPY.format("-p fencelock --all-targets"),
     "lint-without-features": _CLIPPY.format(
         "-p fencelock --no-default-features --lib --test without_features"
     ),
@@ -142,6 +203,8 @@ _CHECKS = {
 LONG = [
     *_SERVERS,
     *_LANGUAGES,
+    *_ON_REDIS_8,
+    *_NEWEST_RUBY,
     _long(ci.LOOM),
     _long(ci.MODEL),
     # This compiles the core, the model and the simulator a second time, which is too slow for CI.
@@ -151,6 +214,15 @@ LONG = [
         Pool.CARGO,
         ["setup-rust"],
         CARGO,
+    ),
+    # All other suites use ring, but a Rust program gets aws-lc-rs by default.
+    Step(
+        "default-tls",
+        "cargo test --locked --no-fail-fast -p fencelock --lib --test engine --test fork --",
+        Pool.CARGO,
+        ["setup-rust", "setup-redis", *ci.SERVERS.split()],
+        CARGO,
+        "tls",
     ),
     Step(
         "upgrade-all",

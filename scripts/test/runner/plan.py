@@ -30,7 +30,7 @@ GROUPS = {
     "format": _names(FORMAT),
     "test": _names(TEST),
     "test-portable": PORTABLE,
-    "test-rest": _names(REST),
+    "test-rest": _names([*FORMAT, *REST]),
     "test-all": _names([*FORMAT, *TEST, *REST, *LONG]),
     "search": _names(SEARCH),
     "release-check": _names(RELEASE),

@@ -32,7 +32,7 @@ def test_the_verdict_on_the_core_needs_no_webassembly_module():
     assert "modules" not in names("test-core")
 
 
-def test_the_first_stage_lints_without_a_build():
+def test_the_group_format_lints_without_a_build():
     assert {"lint-python", "lint-docs", "lint-shell"} < names("format")
     assert [name for name in names("format") if name.startswith("build-")] == []
 

@@ -44,20 +44,36 @@ def test_all_missing_tools_are_listed_at_once(tmp_path, target, missing):
     assert [line[: len(name)] for line, name in zip(listed, missing, strict=True)] == missing
 
 
+def test_a_compiler_without_c23_is_refused_before_the_tests_build(tmp_path):
+    write_program(tmp_path / "cc", '[ "$1" != -std=c23 ]')
+    done = run(["make", "test"], cwd=ROOT, env=os.environ | {"PATH": f"{tmp_path}:{os.defpath}"})
+    assert done.returncode != 0
+    assert "- a C compiler that accepts -std=c23" in done.stderr
+
+
+def run_ci(folder, demo, test, rest):
+    """Runs `.ci/run` with these commands for its three targets."""
+    copy_into(folder, ".ci/run")
+    write_program(folder / "scripts/setup/require.sh", "")
+    write_program(folder / "rustc", "")
+    (folder / "Makefile").write_text(f"demo:\n\t@{demo}\ntest:\n\t@{test}\ntest-rest:\n\t@{rest}\n")
+    return run([folder / ".ci/run"], env={"PATH": f"{folder}:{os.defpath}", "HOME": folder})
+
+
 def test_ci_runs_every_stage_and_ends_with_all_failures(tmp_path):
-    copy_into(tmp_path, ".ci/run")
-    failure = "echo == failures; echo FAILED badly formatted; echo 3 passed, 2 failed; exit 1"
-    write_program(tmp_path / "scripts/test/run.sh", f"echo seed 1; {failure}")
-    write_program(tmp_path / "scripts/setup/require.sh", "")
-    write_program(tmp_path / "rustc", "")
-    stages = "test:\n\t@echo no server; false\ntest-rest:\n\t@echo last; echo 4 passed, 0 failed\n"
-    (tmp_path / "Makefile").write_text(stages)
-    done = run([tmp_path / ".ci/run"], env={"PATH": f"{tmp_path}:{os.defpath}", "HOME": tmp_path})
+    failure = "echo == failures; echo FAILED a lock; echo 3 passed, 2 failed; exit 1"
+    done = run_ci(tmp_path, "echo no Rust; false", failure, "echo last; echo 4 passed, 0 failed")
     end = done.stdout.partition("last\n")[2]
     assert done.returncode == 1
-    assert "badly formatted" in end
-    assert "no server" in end
+    assert "FAILED a lock" in end
+    assert "no Rust" in end
     assert end.endswith("\n7 passed, 3 failed\n")
+
+
+def test_ci_fails_if_make_test_needs_what_another_stage_installs(tmp_path):
+    install = "mkdir -p .venv; touch .venv/trio"
+    assert run_ci(tmp_path, "true", f"{install}; test -e .venv/trio", install).returncode == 0
+    assert run_ci(tmp_path, "true", "test -e .venv/trio", install).returncode == 1
 
 
 @pytest.mark.parametrize(
