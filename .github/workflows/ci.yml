@@ -53,6 +53,7 @@ jobs:
       - uses: actions/checkout@v7
         with: { persist-credentials: false }
       - uses: ./.github/actions/languages
+      - uses: ./.github/actions/gcc
       - run: make test
       - if: failure()
         uses: actions/upload-artifact@v7

@@ -23,6 +23,8 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v7
+      - uses: actions/setup-python@v6
+        with: { python-version: "3.15" }
       # npm and Go accept only packages that name the repository from which they come.
       - run: scripts/release/repository.py --check "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
       - uses: actions/setup-node@v6
@@ -44,7 +46,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [python, free-threaded, node, command, c, gem]
+        part: [python, node, command, c, gem]
         platform:
           - { runner: ubuntu-24.04, target: x86_64-unknown-linux-gnu }
           - { runner: ubuntu-24.04-arm, target: aarch64-unknown-linux-gnu }
@@ -66,7 +68,7 @@ jobs:
       - run: git config --global core.symlinks true && git config --global core.autocrlf false
       - uses: actions/checkout@v7
       - uses: actions/setup-python@v6
-        with: { python-version: "${{ matrix.part == 'free-threaded' && '3.15t' || '3.15' }}" }
+        with: { python-version: "3.15" }
       - uses: actions/setup-node@v6
         with: { node-version: 26 }
       - if: matrix.part == 'gem'
@@ -80,9 +82,15 @@ jobs:
         with: { name: "${{ matrix.part }}-${{ matrix.platform.target }}", path: dist, overwrite: true }
       - uses: actions/download-artifact@v8
         with: { name: common, path: dist }
+      # On Linux, the test of the C library builds our examples, in C23 and C++23. zig has built the library itself.
+      - if: matrix.part == 'c' && endsWith(matrix.platform.target, 'gnu')
+        uses: ./.github/actions/gcc
+      - if: matrix.part == 'c' && endsWith(matrix.platform.target, 'gnu')
+        uses: jwlawson/actions-setup-cmake@v2
+        with: { cmake-version: 4.4.4 }
       # The job `alpine` tests the packages for musl.
       - if: ${{ !endsWith(matrix.platform.target, 'musl') }}
-        run: scripts/release/test-dist.sh "${PART/free-threaded/python}"
+        run: scripts/release/test-dist.sh "$PART"
 
   alpine:
     needs: build
@@ -92,6 +100,8 @@ jobs:
     runs-on: ${{ matrix.runner }}
     steps:
       - uses: actions/checkout@v7
+      - uses: actions/setup-python@v6
+        with: { python-version: "3.15" }
       - uses: actions/download-artifact@v8
         with: { pattern: "*-musl", path: dist, merge-multiple: true }
       - run: scripts/release/test-musl.sh
@@ -107,6 +117,8 @@ jobs:
     runs-on: ${{ matrix.runner }}
     steps:
       - uses: actions/checkout@v7
+      - uses: actions/setup-python@v6
+        with: { python-version: "3.15" }
       - run: rustup toolchain install --profile minimal --no-self-update "$RUSTUP_TOOLCHAIN" --target "$(uname -m)-unknown-linux-musl"
       - run: scripts/release/dist.sh static
       - run: scripts/release/test-static.sh
@@ -124,6 +136,10 @@ jobs:
         with: { pattern: "gem-*", path: dist, merge-multiple: true }
       - uses: actions/setup-java@v5
         with: { distribution: temurin, java-version: 25 }
+      - uses: stCarolas/setup-maven@v5
+        with: { maven-version: 3.10.3 }
+      - uses: actions/setup-python@v6
+        with: { python-version: "3.15" }
       - run: rustup toolchain install --profile minimal --no-self-update "$RUSTUP_TOOLCHAIN"
       # Otherwise the other registries would get a release that Maven Central refuses.
       - if: github.event_name == 'push'
@@ -148,6 +164,8 @@ jobs:
         with: { pattern: "!test-logs*", path: dist, merge-multiple: true }
       - uses: actions/setup-node@v6
         with: { node-version: 26 }
+      - uses: actions/setup-python@v6
+        with: { python-version: "3.15" }
       - run: scripts/release/release.sh dry-run --complete
 
   # Each registry has its own job, so that a failed one can be rerun alone. With `id-token`, the registry trusts this run's
@@ -167,7 +185,7 @@ jobs:
     permissions: { id-token: write }
     steps:
       - uses: actions/download-artifact@v8
-        with: { pattern: "{common,python-*,free-threaded-*,command-*}", path: dist, merge-multiple: true }
+        with: { pattern: "{common,python-*,command-*}", path: dist, merge-multiple: true }
       - run: mkdir pypi && mv "dist/$PROJECT-${GITHUB_REF_NAME#v}"{-*.whl,.tar.gz} pypi/
         env:
           PROJECT: ${{ matrix.project.name }}

@@ -49,6 +49,7 @@ lint_reference() { check scripts/build/reference.sh --check; }
 
 lint_shell() {
     check with_files shellcheck -x -- '*.sh' .ci/run 'docs/examples/migrating/*/run' 'conformance/suites/*/run'
+    check "$(find_python)" scripts/lint/tools.py
 }
 
 lint_workflows() { check "$(tool_folder actionlint)/bin/actionlint"; }
@@ -155,9 +156,11 @@ format_rust() { cargo_fmt --check; }
 lint_rust() {
     check "$(find_python)" scripts/lint/layers.py core
     check "$(find_python)" scripts/build/workspace.py --check
-    check clippy --workspace --all-targets
+    # The packages turn on all features of the core but `aws-lc-rs`, which `make test-all` checks.
+    check clippy --workspace --all-targets --no-default-features
     check clippy -p fencelock-wasm --target wasm32-unknown-unknown
-    RUSTDOCFLAGS="-D warnings" check cargo doc --quiet --locked --no-deps -p fencelock --features metrics,redis
+    RUSTDOCFLAGS="-D warnings" check cargo doc --quiet --locked --no-deps -p fencelock --no-default-features \
+        --features embedded,kubernetes,metrics,postgres,redis,ring
 }
 fix_rust() { cargo_fmt; }
 

@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
 # Builds the published packages into dist/: dist.sh [PART…]. Without a part: python node command c common, and static on Linux.
 #   python, node, c   the wheel, the npm package with the native module, the archive of the C library
-#   free-threaded     the wheel for Python 3.15 without the GIL
 #   command           the program `fencelock`, as a wheel and as an npm package
 #   static            the program for any Linux, linked statically with musl, in the archive that bindings/cli/Dockerfile reads
 #   gem               the gem, and in dist/native its library, of which scripts/release/jar.sh makes the jar
@@ -48,13 +47,12 @@ wheel() {
     cp "$work/$notice" "$2"
     local status=0
     (cd "$2" && maturin build --quiet --locked --profile "$FENCELOCK_PROFILE" --target "$target" \
-        --compatibility "$policy" --auditwheel check --out "$dist" "${@:3}") || status="$?"
+        --compatibility "$policy" --auditwheel check --out "$dist") || status="$?"
     rm "$2/$notice"
     return "$status"
 }
 
 dist_python() { wheel fencelock-python python; }
-dist_free-threaded() { wheel fencelock-python python --interpreter python3.15t; }
 
 dist_node() {
     cargo build --quiet --locked --profile "$FENCELOCK_PROFILE" --target "$target" -p fencelock-node

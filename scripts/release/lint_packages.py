@@ -155,7 +155,7 @@ def expected_patterns(targets: Iterable[str]) -> Iterator[str]:
         if target.endswith("musl"):
             cpu = "amd64" if target.startswith("x86_64") else "arm64"
             yield f"fencelock-static-{VERSION}-linux-{cpu}.tar.gz"
-        yield from (f"fencelock-{VERSION}-*-{abi}-{wheel}.whl" for abi in ("abi3", "cp315t"))
+        yield f"fencelock-{VERSION}-*-abi3-{wheel}.whl"
         yield f"fencelock_cli-{VERSION}-*-{wheel}.whl"
         yield from (f"{name}-{npm}-{VERSION}.tgz" for name in ("fencelock", "fencelock-cli"))
         yield f"fencelock-c-{VERSION}-{target}.tar.gz"

@@ -15,7 +15,7 @@ from workflow import RehearsalError, matches
 
 @dataclass
 class Actions:
-    """The actions of one job. An action's method has the name of its repository."""
+    """The actions of one job. An action's method has the last part of the action's name."""
 
     runner: Runner
     job: str
@@ -29,7 +29,7 @@ class Actions:
     def perform(self, action: str, inputs: dict[str, str]) -> None:
         """Performs a step with `uses`."""
         print(f"$ uses {action} {inputs}", file=self.runner.log, flush=True)
-        method = getattr(self, action.split("@")[0].split("/")[1].replace("-", "_"), None)
+        method = getattr(self, action.split("@")[0].split("/")[-1].replace("-", "_"), None)
         if method is None:
             raise RehearsalError(
                 f"the rehearsal has no stand-in for {action}; add one to {__file__}"
@@ -74,7 +74,7 @@ class Actions:
         give_to_user(self.runner.workspace)
 
     def setup_python(self, python_version: str) -> None:
-        self.runner.add_to_path(tool(f"plain-python-{python_version}") / "bin")
+        self.runner.add_to_path(tool(f"python-{python_version}") / "bin")
 
     def setup_go(self, go_version: str, cache: str) -> None:
         self.runner.add_to_path(tool(f"go-{go_version}") / "bin")
@@ -84,7 +84,21 @@ class Actions:
 
     def setup_java(self, distribution: str, java_version: str) -> None:
         # The system's JDK trusts the system's certificates, which one from conda-forge does not.
-        self.runner.run('java -version 2>&1 | grep -F "version \\"$wanted."', wanted=java_version)
+        self._use_installed("java", f" {java_version}.")
+
+    def setup_maven(self, maven_version: str) -> None:
+        self._use_installed("mvn", f"Maven {maven_version.rpartition('.')[0]}.")
+
+    def _use_installed(self, program: str, version: str) -> None:
+        """Gives the job this machine's program, which must print `version`."""
+        self.runner.add_to_path(Path(shutil.which(program) or program).resolve().parent)
+        self.runner.run(f'{program} --version | grep -F "$version"', version=version)
+
+    def actions_setup_cmake(self, cmake_version: str) -> None:
+        self.runner.add_to_path(tool(f"cmake-{cmake_version}") / "bin")
+
+    def gcc(self) -> None:
+        self.runner.add_to_path(tool("gcc-16") / "commands")
 
     def setup_node(self, node_version: str, registry_url: str = "") -> None:
         modules = tool(f"node-{node_version}") / "node_modules"

@@ -19,7 +19,8 @@ _INHERITED = re.compile(
     r"(?i)(https?|no)_proxy|GOPROXY|PIP_INDEX_URL|PIP_CERT|SSL_CERT_(FILE|DIR)|\w+_CA_(BUNDLE|CERTS)"
     r"|RUSTUP_DIST_SERVER|FENCELOCK_PROFILE"
 )
-_SYSTEM_PATH = "/usr/local/bin:/usr/bin:/bin:/usr/sbin"
+# Debian's own tools are as old as a runner's. Newer ones in /usr/local would hide a missing step.
+_SYSTEM_PATH = "/usr/bin:/bin:/usr/sbin"
 
 
 def tool(name: str) -> Path:
@@ -86,8 +87,7 @@ class Runner:
             "JAVA_TOOL_OPTIONS": f"-Duser.home={cache}",
         }
         runner = cls(workspace, temporary, environment, log)
-        for name in ("gh", "plain-python-3.15"):
-            runner.add_to_path(tool(name) / "bin")
+        runner.add_to_path(tool("gh") / "bin")
         return runner
 
     def add_to_path(self, folder: Path) -> None:

@@ -18,7 +18,7 @@ from pathlib import Path
 
 import yaml  # type: ignore[import-untyped]
 from actions import Actions
-from machine import ROOT, Runner, empty_folder
+from machine import ROOT, Runner, empty_folder, tool
 from registries import Registries
 from workflow import (
     RehearsalError,
@@ -110,6 +110,7 @@ class Rehearsal:
         """Makes the repository, with a tag on a commit that is ready for the release."""
         archive = runner.temporary / "head.tar"
         subprocess.run(["git", "archive", "--output", archive, "HEAD"], cwd=ROOT, check=True)
+        runner.add_to_path(tool("python-3.15") / "bin")
         runner.run(_PREPARE, archive=str(archive), origin=str(empty_folder(self.registries.origin)))
         logs = self.folder / "artifacts/ci/test-logs"
         logs.mkdir(parents=True, exist_ok=True)
@@ -186,7 +187,8 @@ class Rehearsal:
     def _install(self, runner: Runner) -> None:
         actions = Actions(runner, "", set(), self.folder, self.registries, self.started)
         actions.checkout()
-        actions.setup_node("24")
+        actions.setup_python(python_version="3.15")
+        actions.setup_node(node_version="26")
         pypi, npm = self.registries.url("pypi"), self.registries.url("npm")
         runner.run(f"scripts/release/test-registries.sh {pypi}/simple/ {npm}")
 

@@ -12,8 +12,8 @@ CONTEXT = {"matrix": {"part": "gem", "platform": {"target": "x86_64-linux-musl"}
     ("text", "value"),
     [
         ("${{ matrix.part }}-${{ matrix.platform.target }}", "gem-x86_64-linux-musl"),
-        ("${{ matrix.part == 'gem' && '3.15t' || '3.15' }}", "3.15t"),
-        ("${{ matrix.part == 'c' && '3.15t' || '' }}", ""),
+        ("${{ matrix.part == 'gem' && 'yes' || 'no' }}", "yes"),
+        ("${{ matrix.part == 'c' && 'yes' || '' }}", ""),
         ("${{ !endsWith(matrix.platform.target, 'musl') }}", "false"),
         (True, "true"),
     ],
