@@ -23,7 +23,7 @@ VERSIONS = {
     "docs/*.md": r"io\.github\.[\w-]+:fencelock[\w-]*:",
     f"docs/start/*.md {' '.join(READMES)}": r"/fencelock-|\$module@v|Version (?=\S+ is not )",
     "bindings/ruby/lib/fencelock/version.rb": 'VERSION = "',
-    "bindings/go/cmd/*.go bindings/go/otelfencelock/*.go": 'const [Vv]ersion = "',
+    "bindings/go/otelfencelock/*.go": 'const [Vv]ersion = "',
     "*go.mod": r"/bindings/go(?:/\w+)? v(?!0\.0\.0)",
     "conformance/suites/*/run docs/*.sh scripts/test/*.sh": r'mod edit -require[ =]"\$path\S*@v',
 }

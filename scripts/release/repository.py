@@ -27,6 +27,7 @@ READMES += ["bindings/ruby/README.md"]
 
 # The snapshots of releases must not change.
 _FILES = [".", ":!conformance/released/*/*"]
+_CHECKSUMS = "bindings/wasm/sources.sha256"
 RELATIVE_LINK = re.compile(r"(!?)(\[[^]]*\])\((?!\w+:|#)([^)\s]+)\)")
 _GO_IMPORTS = re.compile(r'(?:^\t(?:[\w.]+ )?"[^"\n]+"(?: +//.*)?\n)+', re.M)
 
@@ -63,6 +64,10 @@ def _read(name: str) -> str:
     return (ROOT / name).read_bytes().decode()
 
 
+def _hash(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()
+
+
 def _find(pattern: str, name: str) -> str | None:
     found = re.search(pattern, _read(name), re.M)
     return found[1] if found else None
@@ -96,7 +101,7 @@ def _parse(text: str) -> tuple[str, str]:
 
 
 def _files_with(text: str) -> list[str]:
-    command = ["git", "grep", "-z", "-I", "--files-with-matches", "--fixed-strings", text, "--"]
+    command = ["git", "grep", "-z", "--files-with-matches", "--fixed-strings", text, "--"]
     done = subprocess.run([*command, *_FILES], cwd=ROOT, stdout=subprocess.PIPE, check=False)
     # 1 means that no file has the text.
     if done.returncode > 1:
@@ -162,13 +167,11 @@ def _rewritten_files(address: str, owner: str) -> dict[str, str]:
     for form in ("<groupId>{}</groupId>", "{}:fencelock"):
         replace_everywhere(form.format(maven_group()), form.format(f"io.github.{owner.lower()}"))
 
-    # The address changes no generated file, so those that were current stay so.
-    checksums = "bindings/wasm/sources.sha256"
-    before, after = (
-        hashlib.sha256(text.encode()).hexdigest()
-        for text in (_read("core/Cargo.toml"), texts["core/Cargo.toml"])
-    )
-    edit(checksums, lambda _, text: text.replace(before, after))
+    # The generated files now are what `make generated` would write, so current ones stay current.
+    checksums = _read(_CHECKSUMS)
+    for name, text in texts.items():
+        checksums = checksums.replace(f"{_hash(_read(name))}  {name}", f"{_hash(text)}  {name}")
+    texts[_CHECKSUMS] = checksums
     return {name: text for name, text in texts.items() if text != _read(name)}
 
 
