@@ -11,6 +11,13 @@ export const mainGlobals: typeof globalThis = runInThisContext("globalThis");
 const { setInterval, clearInterval } = mainGlobals;
 /** A context without leases. A timer that is created in a caller's context would keep that caller's leases from being collected. */
 const emptyContext = new AsyncResource("fencelock");
+// Jest reports each resource that was never destroyed as an open handle. The context stays usable.
+emptyContext.emitDestroy();
+
+/** Runs a function outside the caller's asynchronous context. @internal */
+export function runDetached<T>(run: () => T): T {
+    return emptyContext.runInAsyncScope(run);
+}
 
 /** @internal */
 export const channels: Pick<typeof diagnostics, "channel" | "tracingChannel"> | undefined = diagnostics;
@@ -22,7 +29,7 @@ export const channels: Pick<typeof diagnostics, "channel" | "tracingChannel"> | 
  * @internal
  */
 export function repeat(call: () => void, ms: number): () => void {
-    const timer = emptyContext.runInAsyncScope(() => setInterval(call, ms).unref());
+    const timer = runDetached(() => setInterval(call, ms).unref());
     process.on("exit", call);
     return () => {
         clearInterval(timer);

@@ -1,14 +1,12 @@
 /** The platform of Node, Bun and Deno, as both the program's thread and the guard thread use it. */
 
-import { AsyncResource } from "node:async_hooks";
 import { readFileSync, statSync } from "node:fs";
 import { homedir, hostname, userInfo } from "node:os";
 import { hrtime } from "../base/globals.js";
+import { runDetached } from "../base/runtime.js";
 import { readClocks } from "./instance.js";
 import type { Environment, Platform } from "./platform.js";
 import { checkTls, dial } from "./sockets.js";
-
-const emptyContext = new AsyncResource("fencelock");
 
 const isWindows = process.platform === "win32";
 
@@ -69,7 +67,7 @@ export const system: Omit<Platform, "guard" | "load"> = {
         "Only Node itself can load that: install fencelock again on a machine with Rust, and leave it out of any bundle",
     read: (path) => readFileSync(path),
     environment,
-    runDetached: (run) => emptyContext.runInAsyncScope(run),
+    runDetached,
     clock() {
         const [seconds, nanoseconds] = hrtime();
         return seconds * 1e3 + nanoseconds / 1e6;
