@@ -1,10 +1,15 @@
-// fencelock for C++23: RAII wrappers for the handles of fencelock.h, with exceptions or
+// fencelock for C++20 and later: RAII wrappers for the handles of fencelock.h, with exceptions or
 // std::error_code. Header only; link with -lfencelock. Times are std::chrono durations, whole ms.
 //
 // A call throws fencelock::error. Calls that connect, acquire, check, renew and release have a
 // second form with a std::error_code& at the end, which throws nothing except std::bad_alloc.
 #ifndef FENCELOCK_HPP
 #define FENCELOCK_HPP
+
+// By default, MSVC reports its standard only in _MSVC_LANG.
+#if __cplusplus < 202002L && !(defined(_MSVC_LANG) && _MSVC_LANG >= 202002L)
+#error "fencelock.hpp needs C++20 or later: compile with -std=c++20, or include fencelock.h instead"
+#endif
 
 #include <algorithm>
 #include <chrono>
@@ -94,7 +99,7 @@ inline const std::error_category &category() noexcept {
 }
 
 inline std::error_code make_error_code(errc code) noexcept {
-  return {std::to_underlying(code), category()};
+  return {static_cast<int>(code), category()};
 }
 
 /// A client that holds a lock.

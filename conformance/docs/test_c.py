@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 from pages import ROOT, marked
-from programs import PYTHON, ExitError, build, interrupt_worker, run, rust_program
+from programs import PYTHON, ExitError, build, interrupt_worker, run, rust_program, write_files
 
 C = ROOT / "bindings/c"
 INSTALL = ROOT / "scripts/install/c-library.sh"
@@ -31,6 +31,7 @@ PROGRAMS = sorted(
 # Libraries that an example needs besides fencelock.
 LIBRARIES = {"examples/fenced.c": ["-lhiredis"], "examples/checkout.cpp": ["-lhiredis"]}
 STRICT = ["-Wall", "-Wextra", "-Wpedantic", "-Werror"]
+CHECK_SYNTAX = [*STRICT, "-fsyntax-only", f"-I{ROOT}/include"]
 STANDARDS = {".c": ["-std=c23", "-D_GNU_SOURCE"], ".cpp": ["-std=c++23"]}
 COMPILERS = {
     "gcc": {".c": "gcc", ".cpp": "g++"},
@@ -52,6 +53,10 @@ class Prefix:
         build([INSTALL], env={"PREFIX": str(folder)})
         self.folder = folder
         self.static = folder / "lib/libfencelock.a"
+        # The commands that docs/languages/c.md puts before a program.
+        self.tsan = ["env", f"TSAN_OPTIONS=suppressions={folder}/share/fencelock/tsan.supp"]
+        self.valgrind = ["valgrind", "--error-exitcode=66", "--leak-check=full", "--num-callers=50"]
+        self.valgrind.append(f"--suppressions={folder}/share/fencelock/valgrind.supp")
 
     def pkg_config(self, *arguments: str) -> list[str]:
         path = {"PKG_CONFIG_PATH": str(self.folder / "lib/pkgconfig")}
@@ -105,22 +110,124 @@ def test_examples_build_by_cmake(
         run([tmp_path / name], env={"FENCELOCK_URL": redis_url})
 
 
-def test_first_example_is_clean_under_valgrind(
-    prefix: Prefix, redis_url: str, tmp_path: Path
+def test_cmake_targets_ask_for_cpp20(prefix: Prefix, tmp_path: Path) -> None:
+    project = f"""
+        cmake_minimum_required(VERSION 4.4)
+        project(x CXX)
+        set(CMAKE_CXX_STANDARD 17)
+        set(CMAKE_CXX_SCAN_FOR_MODULES OFF)
+        find_package(fencelock REQUIRED)
+        foreach(target fencelock static)
+          add_library(with_${{target}} OBJECT {C}/examples/lock.cpp)
+          target_link_libraries(with_${{target}} PRIVATE fencelock::${{target}})
+        endforeach()
+    """
+    (tmp_path / "CMakeLists.txt").write_text(project)
+    build(["cmake", "-S", tmp_path, "-B", tmp_path, f"-DCMAKE_PREFIX_PATH={prefix.folder}"])
+    build(["cmake", "--build", tmp_path])
+
+
+def test_cmake_targets_link_in_a_project_without_cpp(prefix: Prefix, tmp_path: Path) -> None:
+    targets = f"""
+        add_executable(first {C}/examples/first.c)
+        target_link_libraries(first PRIVATE fencelock::static)
+    """
+    find_package("", prefix, tmp_path, targets)
+    build(["cmake", "--build", tmp_path])
+    run([tmp_path / "first"], env={"FENCELOCK_URL": "memory:"})
+
+
+@pytest.mark.parametrize("target", ["fencelock::fencelock", "fencelock::static"])
+def test_meson_links_through_the_cmake_files(
+    target: str, prefix: Prefix, redis_url: str, tmp_path: Path
 ) -> None:
-    program = prefix.compile(C / "examples/first.c", tmp_path, *prefix.pkg_config("--libs"))
-    suppressions = f"--suppressions={prefix.folder}/share/fencelock/valgrind.supp"
-    valgrind = ["valgrind", "--leak-check=full", suppressions]
+    meson = Path(build([ROOT / "scripts/setup/tool.sh", "meson"]).splitlines()[-1]) / "bin/meson"
+    project = f"""
+        project('x', 'c', default_options: ['c_std=c23'])
+        fencelock = dependency('fencelock', method: 'cmake', modules: ['{target}'])
+        executable('lock', 'lock.c', dependencies: fencelock)
+    """
+    write_files(tmp_path, {"meson.build": project, "lock.c": marked()["readme/lock.c"]})
+    options = ["--fatal-meson-warnings", f"--cmake-prefix-path={prefix.folder}"]
+    build([meson, "setup", *options, "build"], tmp_path)
+    build([meson, "compile", "-C", "build"], tmp_path)
+    assert prefix.run(redis_url, tmp_path / "build/lock") == "paying the invoice\n"
+    is_shared = "libfencelock.so" in run(["readelf", "--dynamic", tmp_path / "build/lock"])
+    assert is_shared == (target == "fencelock::fencelock")
+
+
+@pytest.mark.parametrize("command", ["g++", "clang++-22 -std=c++20"])
+def test_cpp_header_compiles_as_cpp20(command: str) -> None:
+    build([*command.split(), *CHECK_SYNTAX, C / "tests/templates.cpp"])
+
+
+def test_cpp_header_names_its_standard_to_an_older_one() -> None:
+    with pytest.raises(ExitError, match=r"#error .*needs C\+\+20"):
+        build(["g++", "-std=c++17", "-E", "-o", os.devnull, ROOT / "include/fencelock.hpp"])
+
+
+@pytest.mark.parametrize("command", ["gcc -std=c99", "g++ -std=c++11 -xc++"])
+def test_c_header_compiles_with_older_standards(command: str) -> None:
+    build([*command.split(), *CHECK_SYNTAX, C / "examples/first.c"])
+
+
+@pytest.fixture(params=["redis", "file"])
+def store_url(request: pytest.FixtureRequest, tmp_path: Path) -> str:
+    if request.param == "file":
+        return f"file:{tmp_path}/locks.db"
+    # Looking up a host's name starts one more thread.
+    return str(request.getfixturevalue("redis_url")).replace("127.0.0.1", "localhost")
+
+
+@pytest.fixture
+def readme_source(tmp_path: Path) -> Path:
+    (tmp_path / "lock.c").write_text(marked()["readme/lock.c"])
+    return tmp_path / "lock.c"
+
+
+def run_checked(prefix: Prefix, url: str, *command: str | Path) -> str:
+    """Runs the README's program under a checker, whose own exit status is 66."""
     try:
-        # Looking up a host's name starts one more thread.
-        output = prefix.run(redis_url.replace("127.0.0.1", "localhost"), *valgrind, program)
+        return prefix.run(url, *command)
     except ExitError as error:
-        # On a busy machine, valgrind can outlast the example's timeouts. That path is clean, too.
-        output = str(error)
-        if not re.search(r"(?s)exited with (1:.*a longer timeout|5:.* in time)", output):
+        # On a busy machine, a checker can outlast the example's timeouts. That path is clean, too.
+        if not re.search(r"(?s)exited with (1:.*a longer timeout|5:.* in time)", str(error)):
             raise
+        return str(error)
+
+
+@pytest.mark.parametrize("library", ["shared", "static"])
+def test_readme_example_is_clean_under_valgrind(
+    library: str, prefix: Prefix, store_url: str, readme_source: Path, tmp_path: Path
+) -> None:
+    link = prefix.pkg_config("--libs") if library == "shared" else [str(prefix.static), "-lm"]
+    program = prefix.compile(readme_source, tmp_path, *link)
+    output = run_checked(prefix, store_url, *prefix.valgrind, program)
     assert "ERROR SUMMARY: 0 errors" in output
     assert "suppressed: 0 from 0" not in output
+
+
+def test_readme_example_is_clean_under_thread_sanitizer(
+    prefix: Prefix, store_url: str, readme_source: Path, tmp_path: Path
+) -> None:
+    link = ["-fsanitize=thread", *prefix.pkg_config("--libs")]
+    program = prefix.compile(readme_source, tmp_path, *link)
+    assert "ThreadSanitizer" not in run_checked(prefix, store_url, *prefix.tsan, program)
+
+
+def test_suppressions_hide_no_uninitialised_value_in_a_callback(
+    prefix: Prefix, tmp_path: Path
+) -> None:
+    program = prefix.compile(C / "tests/mistakes.c", tmp_path, *prefix.pkg_config("--libs"))
+    with pytest.raises(ExitError, match=r"uninitialised value.*\n.* at .*mistaken_callback"):
+        prefix.run("memory:", *prefix.valgrind, program)
+
+
+def test_suppressions_hide_no_race_in_a_callback(prefix: Prefix, tmp_path: Path) -> None:
+    link = ["-fsanitize=thread", *prefix.pkg_config("--libs")]
+    program = prefix.compile(C / "tests/mistakes.c", tmp_path, *link)
+    with pytest.raises(ExitError, match="Location is global 'unguarded'"):
+        prefix.run("memory:", *prefix.tsan, program)
 
 
 def test_readme_example_works_only_under_its_lock(
@@ -159,10 +266,10 @@ def test_make_install_calls_cargo_once(redis_url: str, tmp_path: Path) -> None:
     run([tmp_path / "prefix/bin/fencelock", "run", "a", "--url", redis_url, "--", "true"])
 
 
-def find_package(version: str, prefix: Prefix, project: Path) -> None:
+def find_package(version: str, prefix: Prefix, project: Path, targets: str = "") -> None:
     (project / "CMakeLists.txt").write_text(
         "cmake_minimum_required(VERSION 4.4)\nproject(x C)\n"
-        f"find_package(fencelock {version} REQUIRED)\n"
+        f"find_package(fencelock {version} REQUIRED)\n{targets}"
     )
     build(["cmake", "-S", project, "-B", project, f"-DCMAKE_PREFIX_PATH={prefix.folder}"])
 

@@ -68,10 +68,15 @@ fill() {
     sed -e "s|@PREFIX@|$prefix|g" -e "s|@LIBDIR@|$libdir|g" -e "s|@INCLUDEDIR@|$includedir|g" \
         -e "s|@VERSION@|$version|g" -e "s|@MAJOR_MINOR@|${version%.*}|g" -e "s|@ABI@|$abi|g" \
         -e "s|@INCLUDE_FROM_LIB@|${up}include|g" \
-        -e "s|@PRIVATE_LIBS@|$private_libs|g" "$source/install/$1.in" >"$work/$1"
+        -e "s|@PRIVATE_LIBS@|$private_libs|g" \
+        -e "s|@LINK_LIBRARIES@|$link_libraries|g" -e "s|@LINK_OPTIONS@|$link_options|g" \
+        "$source/install/$1.in" >"$work/$1"
 }
 # Link libgcc statically, for programs that must run with only libc.
 private_libs="${private_libs//-lgcc_s/-static-libgcc}"
+# CMake's file has the libraries and the other options in two lists. Meson, which also reads it, takes each item for one name.
+link_libraries="$(tr ' ' '\n' <<<"$private_libs" | sed -n '/^-l/p' | paste -sd ';')"
+link_options="$(tr ' ' '\n' <<<"$private_libs" | sed '/^-l/d' | paste -sd ';')"
 for file in fencelock{,-static}.pc fencelock-config{,-version}.cmake; do fill "$file"; done
 
 install -d "$to$libdir/pkgconfig" "$to$libdir/cmake/fencelock" "$to$includedir" "$to$prefix/share/fencelock"
@@ -82,6 +87,6 @@ install -m 644 "$work/libfencelock.a" "$to$libdir/"
 install -m 644 "$work"/fencelock*.pc "$to$libdir/pkgconfig/"
 install -m 644 "$work"/fencelock-config*.cmake "$to$libdir/cmake/fencelock/"
 install -m 644 include/fencelock.h include/fencelock.hpp "$to$includedir/"
-install -m 644 "$source/install/valgrind.supp" "$to$prefix/share/fencelock/"
+install -m 644 "$source"/install/{tsan,valgrind}.supp "$to$prefix/share/fencelock/"
 say "fencelock $version is in $to$prefix"
 [[ "${1:-}" != --with-command ]] || scripts/install/command.sh "$built/fencelock"

@@ -47,6 +47,19 @@ on_each_store() {
     [[ -z "$redis" ]] || on_redis "$@"
 }
 
+# Runs the programs of `run_c_programs` under valgrind and ThreadSanitizer, with the suppressions in the library's folder.
+# Only an optimised library needs all of them, and the other tests use an unoptimised one.
+check_c_suppressions() {
+    local prefix="$1" package
+    "$ROOT/scripts/setup/tool.sh" valgrind
+    for package in fencelock fencelock-static; do
+        on_each_store valgrind --quiet --error-exitcode=66 --leak-check=full --num-callers=50 \
+            --suppressions="$prefix/share/fencelock/valgrind.supp" "./with-$package"
+    done
+    cc -fsanitize=thread first.c -o with-tsan -I"$prefix/include" -L"$prefix/lib" -lfencelock -Wl,-rpath,"$prefix/lib"
+    on_each_store env TSAN_OPTIONS="suppressions=$prefix/share/fencelock/tsan.supp" ./with-tsan
+}
+
 # Builds the manual's first example against the C library in a folder, by pkg-config and by CMake, and runs each program.
 run_c_programs() {
     local prefix="$1" package program
@@ -57,6 +70,7 @@ run_c_programs() {
             $(PKG_CONFIG_PATH="$prefix/lib/pkgconfig" pkg-config --cflags --libs "$package")
         on_each_store "./with-$package"
     done
+    check_c_suppressions "$prefix"
     quiet cmake -S "$ROOT/bindings/c/examples" -B cmake -DCMAKE_PREFIX_PATH="$prefix"
     quiet cmake --build cmake
     for program in lock lock_static lock_cpp; do on_each_store "cmake/$program"; done

@@ -55,7 +55,7 @@ set_up_zookeeper() { set_up_jvm && install zookeeper; }
 set_up_torture() { set_up_jvm && install zookeeper-3.9; }
 set_up_kubernetes() { install kubernetes; }
 set_up_core() { install nutcracker openssl procps redis-tools strace; }
-set_up_c() { install pkg-config libhiredis-dev libsqlite3-dev g++ clang-22 cmake valgrind; }
+set_up_c() { install pkg-config libhiredis-dev libsqlite3-dev g++ clang-22 cmake meson ninja-build valgrind; }
 set_up_cli() { install prometheus prometheus-node-exporter; }
 set_up_runtimes() { scripts/setup/require.sh node && install runtimes; }
 set_up_jvm() { scripts/setup/require.sh java; }

@@ -12,6 +12,7 @@ debian_package libhiredis-dev test -e /usr/include/hiredis/hiredis.h
 debian_package libpq-dev test -e /usr/include/postgresql/libpq-fe.h
 debian_package libsqlite3-dev test -e /usr/include/sqlite3.h
 debian_package musl compgen -G '/lib/ld-musl-*.so.1'
+debian_package ninja-build command -v ninja
 # Debian's Node is too old for fencelock, which scripts/setup/require.sh reports.
 debian_package nodejs command -v node
 debian_package npm command -v npm
