@@ -19,15 +19,6 @@ func init() {
 		lease.(*Lease).engine.Abandon()
 		lease.(*Lease).cancelContexts()
 	}
-	dropin.Release = func(ctx context.Context, client any, name, token string) (bool, error) {
-		if token == "" {
-			// Older drop-ins detect ZooKeeper by the error of releasing an empty token. Renew returns the same error, and
-			// sends no request for such a token.
-			return dropin.Renew(ctx, client, name, token, time.Second)
-		}
-		valid, err := dropin.ActOnToken(ctx, client, name, token, engine.TokenRelease, 0)
-		return valid.WasHeld, err
-	}
 	dropin.Renew = func(ctx context.Context, client any, name, token string, ttl time.Duration) (bool, error) {
 		valid, err := dropin.ActOnToken(ctx, client, name, token, engine.TokenAtLeast, ttl)
 		return valid.WasHeld, err

@@ -69,7 +69,7 @@ def test_a_client_with_an_empty_label_is_shown_by_the_id_of_its_acquire(start: S
     for _ in range(2):
         start("run", "a", "--", "sleep", "600")
     eventually(lambda: "1 wait" in fencelock("show", "a").stdout, "one holds, and one waits")
-    # Edge workers and older releases store an empty label.
+    # Edge workers store an empty label.
     with closing(sqlite3.connect("locks", isolation_level=None, timeout=HANG_LIMIT)) as store:
         store.executescript("UPDATE lock SET label = ''; UPDATE waiter SET label = ''")
     shown = fencelock("show", "a").stdout

@@ -1,7 +1,7 @@
 // Package dropin exposes the calls that only the drop-ins for other libraries may make. Package fencelock assigns them
 // in its init. Its types would be an import cycle here, so client is a *fencelock.Client, and lease a *fencelock.Lease.
 //
-// The drop-ins are separate modules, and may be older than this one. So never change or remove anything here.
+// The drop-ins are separate modules, and may be older than this one. So keep what those of the last release use.
 package dropin
 
 import (
@@ -16,8 +16,6 @@ var (
 	OwnerToken func(lease any) string
 	// Abandon ends a lease without a release. Its lock stays taken until it expires, even after the client is closed.
 	Abandon func(lease any)
-	// Release releases the lease that has an owner token, and returns whether the token held the lock.
-	Release func(ctx context.Context, client any, name, token string) (bool, error)
 	// Renew keeps the lock of an owner token taken for ttl at least, and returns whether the token held it.
 	Renew func(ctx context.Context, client any, name, token string, ttl time.Duration) (bool, error)
 	// ActOnToken checks or releases the lock, or changes its expiry, if this token holds it. On Redis, the token may be
