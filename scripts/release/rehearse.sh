@@ -10,5 +10,5 @@ scripts/setup/require.sh linux rust cc python node clone conda
 has rustup || fail "rustup is missing, by which the jobs install Rust: https://rustup.rs"
 scripts/setup/setup.sh jvm
 # The jobs have no sudo, so they can't install these.
-scripts/setup/tool.sh redis-server redis-tools musl g++ pkg-config curl
+scripts/setup/tool.sh redis-server redis-tools musl valgrind g++ pkg-config curl
 exec "$(tool_folder rehearsal)/bin/python" scripts/release/rehearsal/rehearse.py "$@"

@@ -10,11 +10,3 @@ tool meson from_pypi meson==1.13.1
 tool pip-audit from_pypi pip-audit==2.10.1
 tool twine from_pypi twine==7.0.0
 tool uv from_pypi uv==0.14.1
-
-# For the rehearsal of a release: local registries, and what GitHub's runners have.
-tool gh from_conda gh=2.102.0
-tool plain-python-3.15 from_conda 'python=3.15.*' pip
-tool plain-python-3.15t from_conda 'python=3.15.*=*_cp315t' pip
-# Later versions of twine skip existing files only on PyPI itself.
-tool rehearsal from_pypi pyyaml==6.0.5 pypiserver==2.4.3 twine==6.1.0
-tool verdaccio from_npm verdaccio@6.10.4
