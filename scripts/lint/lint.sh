@@ -174,6 +174,7 @@ format_generated() {
     check are_node_declarations_current
     check scripts/build/uniffi.sh --check
     check scripts/build/wasm.sh --check
+    check scripts/release/release.sh manifests
     check "$(find_python)" scripts/build/pictures.py --check
 }
 fix_generated() {

@@ -292,7 +292,6 @@ def _release(name: str, command: str, after: str = "") -> Step:
 # Packages for other platforms are not optimised, as nothing measures them.
 _CROSS = "FENCELOCK_PROFILE=dev scripts/release/dist.sh python node command c gem"
 RELEASE = [
-    _release("manifests", "scripts/release/release.sh manifests"),
     _release("glibc", 'rm -rf "$DIST"; scripts/release/dist.sh common python node command c gem'),
     _release("musl", f'TARGET="$(uname -m)-unknown-linux-musl" {_CROSS} static', "glibc"),
     _release("macos", f"TARGET=aarch64-apple-darwin {_CROSS}", "glibc"),
