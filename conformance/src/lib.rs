@@ -41,6 +41,7 @@ mod scenario;
 mod selection;
 #[cfg(unix)]
 pub mod set_scope;
+#[cfg(unix)]
 pub mod stage;
 #[cfg(unix)]
 pub mod stall;
