@@ -9,11 +9,23 @@ import os
 import re
 import shlex
 import tomllib
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import trustme
 from pages import ROOT, marked
-from programs import PYTHON, ExitError, build, interrupt_worker, run, rust_program, write_files
+from programs import (
+    PYTHON,
+    ExitError,
+    build,
+    free_port,
+    interrupt_worker,
+    run,
+    rust_program,
+    server,
+    write_files,
+)
 
 C = ROOT / "bindings/c"
 INSTALL = ROOT / "scripts/install/c-library.sh"
@@ -137,6 +149,25 @@ def test_cmake_targets_link_in_a_project_without_cpp(prefix: Prefix, tmp_path: P
     run([tmp_path / "first"], env={"FENCELOCK_URL": "memory:"})
 
 
+@pytest.mark.parametrize(
+    ("language", "source", "other"), [("C", "first.c", "CXX"), ("CXX", "lock.cpp", "C")]
+)
+def test_cmake_targets_allow_a_subproject_in_the_other_language(
+    language: str, source: str, other: str, prefix: Prefix, tmp_path: Path
+) -> None:
+    project = f"""
+        cmake_minimum_required(VERSION 4.4)
+        project(x {language})
+        find_package(fencelock REQUIRED)
+        add_executable(app {C}/examples/{source})
+        target_link_libraries(app PRIVATE fencelock::fencelock)
+        add_subdirectory(other)
+    """
+    files = {"CMakeLists.txt": project, "other/CMakeLists.txt": f"project(other {other})"}
+    write_files(tmp_path, files)
+    build(["cmake", "-S", tmp_path, "-B", tmp_path, f"-DCMAKE_PREFIX_PATH={prefix.folder}"])
+
+
 @pytest.mark.parametrize("target", ["fencelock::fencelock", "fencelock::static"])
 def test_meson_links_through_the_cmake_files(
     target: str, prefix: Prefix, redis_url: str, tmp_path: Path
@@ -171,10 +202,25 @@ def test_c_header_compiles_with_older_standards(command: str) -> None:
     build([*command.split(), *CHECK_SYNTAX, C / "examples/first.c"])
 
 
-@pytest.fixture(params=["redis", "file"])
+@pytest.fixture
+def tls_url(tmp_path: Path) -> Iterator[str]:
+    """A Redis with TLS, and with the cipher that valgrind misreads."""
+    authority = trustme.CA()
+    authority.cert_pem.write_to_path(tmp_path / "ca.pem")
+    own = tmp_path / "server.pem"
+    authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(own)
+    port = free_port()
+    options = ["--tls-cert-file", str(own), "--tls-key-file", str(own), "--tls-auth-clients", "no"]
+    with server("--tls-port", str(port), "--tls-ciphersuites", "TLS_AES_256_GCM_SHA384", *options):
+        yield f"rediss://127.0.0.1:{port}?tls_ca={tmp_path}/ca.pem"
+
+
+@pytest.fixture(params=["redis", "tls", "file"])
 def store_url(request: pytest.FixtureRequest, tmp_path: Path) -> str:
     if request.param == "file":
         return f"file:{tmp_path}/locks.db"
+    if request.param == "tls":
+        return str(request.getfixturevalue("tls_url"))
     # Looking up a host's name starts one more thread.
     return str(request.getfixturevalue("redis_url")).replace("127.0.0.1", "localhost")
 
