@@ -41,22 +41,23 @@ c_lock() {
         cp c/lib/*.dll . && windows_run lock.exe
 }
 
-windows_python -m venv venv
-windows_install_node
-example python README.md example.py
-first_lock Python python_lock "Z:$(echo "$dist"/fencelock-*.whl)"
-sizes Python venv/Lib/site-packages/fencelock "$dist"/fencelock-*.whl
+if windows_has_python; then
+    windows_python -m venv venv
+    example python README.md example.py
+    first_lock Python python_lock "Z:$(echo "$dist"/fencelock-*.whl)"
+    sizes Python venv/Lib/site-packages/fencelock "$dist"/fencelock-*.whl
+    first_lock "the command by pip" pip_command_lock "Z:$(echo "$dist"/fencelock_cli-*.whl)"
+    sizes "the command by pip" venv/Scripts/fencelock.exe "$dist"/fencelock_cli-*.whl
+fi
 
-npm_project fencelock
-first_lock Node node_lock
-sizes Node fencelock/node_modules "$dist"/fencelock-{,windows-x64-}"$version.tgz"
-
-first_lock "the command by pip" pip_command_lock "Z:$(echo "$dist"/fencelock_cli-*.whl)"
-sizes "the command by pip" venv/Scripts/fencelock.exe "$dist"/fencelock_cli-*.whl
-
-npm_project fencelock-cli
-first_lock "the command by npm" npm_command_lock
-sizes "the command by npm" fencelock-cli/node_modules "$dist"/fencelock-cli-*.tgz
+if windows_has_node; then
+    npm_project fencelock
+    first_lock Node node_lock
+    sizes Node fencelock/node_modules "$dist"/fencelock-{,windows-x64-}"$version.tgz"
+    npm_project fencelock-cli
+    first_lock "the command by npm" npm_command_lock
+    sizes "the command by npm" fencelock-cli/node_modules "$dist"/fencelock-cli-*.tgz
+fi
 
 mkdir c
 first_lock C c_lock "$dist"/fencelock-c-*.tar.gz

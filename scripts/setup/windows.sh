@@ -104,6 +104,13 @@ windows_install_libnode() {
 
 windows_install_python() { conda_forge "$WINDOWS/python" --platform win-64 python=3.15; }
 
+# Succeeds if Python for Windows can be installed. A mirror of conda-forge may lack it, and the other languages can still be tested.
+windows_has_python() {
+    (windows_install_python) && return
+    cannot_run "Python under wine, as conda-forge's package for Windows can't be installed"
+    return 1
+}
+
 # conda-forge has no Node 26 for Windows, so the program comes from npm.
 windows_install_node() (
     [[ ! -e "$WINDOWS/node/installed" ]] || return 0
@@ -127,6 +134,13 @@ windows_node() {
     cat "$output"
     rm -f "$output"
     return "$status"
+}
+
+# Succeeds if Node starts at all. Under Debian 12's wine 8.0, Node 26 can't reserve its memory.
+windows_has_node() {
+    windows_node --eval 0 >/dev/null && return
+    cannot_run "Node under wine, as it does not start even without fencelock"
+    return 1
 }
 
 windows_install

@@ -108,6 +108,7 @@ test_c() {
 }
 
 test_python() {
+    windows_has_python || return 0
     build
     install_python_package
     coproc servers { exec python3 python/tests/wine.py; }
@@ -124,6 +125,7 @@ test_python() {
 
 test_node() {
     local ending
+    windows_has_node || return 0
     build
     install_node_package
     serve
@@ -158,8 +160,10 @@ test_scenarios() {
     [[ ${#arguments[@]} != 0 ]] || mapfile -t arguments < <(scenarios --list | sed 's/::.*//' | sort -u |
         grep -vxFf <(printf '%s\n' "$@") | sed 's/.*/--skip=&::/')
     build
-    install_python_package
-    install_node_package
+    local left_out=''
+    if windows_has_python; then install_python_package; else left_out+=,python-sync,python-aio; fi
+    if windows_has_node; then install_node_package; else left_out+=,node; fi
+    [[ -z "$left_out" ]] || export FENCELOCK_CONFORMANCE_WITHOUT="${left_out#,}"
     compile c_driver conformance/drivers/c_driver.c conformance/drivers/c_line.c
     windows_start
     scenarios --test-threads 4 "${arguments[@]}"
