@@ -215,12 +215,10 @@ def tls_url(tmp_path: Path) -> Iterator[str]:
         yield f"rediss://127.0.0.1:{port}?tls_ca={tmp_path}/ca.pem"
 
 
-@pytest.fixture(params=["redis", "tls", "file"])
+@pytest.fixture(params=["redis", "file"])
 def store_url(request: pytest.FixtureRequest, tmp_path: Path) -> str:
     if request.param == "file":
         return f"file:{tmp_path}/locks.db"
-    if request.param == "tls":
-        return str(request.getfixturevalue("tls_url"))
     # Looking up a host's name starts one more thread.
     return str(request.getfixturevalue("redis_url")).replace("127.0.0.1", "localhost")
 
@@ -251,6 +249,17 @@ def test_readme_example_is_clean_under_valgrind(
     output = run_checked(prefix, store_url, *prefix.valgrind, program)
     assert "ERROR SUMMARY: 0 errors" in output
     assert "suppressed: 0 from 0" not in output
+
+
+@pytest.mark.parametrize("library", ["shared", "static"])
+def test_tls_is_clean_under_valgrind(
+    library: str, prefix: Prefix, tls_url: str, tmp_path: Path
+) -> None:
+    link = prefix.pkg_config("--libs") if library == "shared" else [str(prefix.static), "-lm"]
+    program = prefix.compile(C / "tests/repeating.c", tmp_path, *link)
+    # Unoptimised cryptography under valgrind needs the longer limit of a build.
+    env = {"FENCELOCK_URL": tls_url, "LD_LIBRARY_PATH": str(prefix.folder / "lib")}
+    assert "ERROR SUMMARY: 0 errors" in build([*prefix.valgrind, program], env=env)
 
 
 def test_readme_example_is_clean_under_thread_sanitizer(
