@@ -78,7 +78,7 @@ def main(translation: str, folder: str, import_path: str) -> None:
     helpers = METHOD.sub("", rest)
 
     def write(file: Path, previous: str | None, code: str) -> None:
-        start = header.replace("package module", f"package {file.stem}")
+        start = header.replace("package module", f"package {file.parent.name}")
         if previous is None:
             start += types
         else:
@@ -91,7 +91,7 @@ def main(translation: str, folder: str, import_path: str) -> None:
     previous = None
     for number, code in enumerate(split(methods), 1):
         name = f"part{number}"
-        write(Path(folder, name, f"{name}.go"), previous, code)
+        write(Path(folder, name, "module.go"), previous, code)
         previous = name
     write(Path(folder, "module.go"), previous, constructor + data)
 
