@@ -50,4 +50,4 @@ load "the C library" c/lib/libfencelock.so
 read -ra static < <(PKG_CONFIG_PATH=c/lib/pkgconfig pkg-config --cflags --libs fencelock-static)
 # zig has its own unwinder in place of gcc's.
 "$ZIG_CC" "$ROOT/bindings/c/examples/lock.c" "${static[@]}" -lunwind -o static
-echo "the static C library: $(./static)" | grep fence
+echo "the static C library: $(./static)" | grep 'with fencing token'
