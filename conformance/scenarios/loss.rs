@@ -241,6 +241,7 @@ fn a_server_that_evicts_any_key_is_refused(stage: &Stage) {
     stage.redis::<()>(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
     stage.redis::<()>(&["CONFIG", "SET", "maxmemory", "1gb"]);
     assert_eq!(stage.party(0).acquire("x").expect_error().kind, "unsupported");
-    let url = format!("{}?danger_accept_unsafe_server=true", stage.url());
+    let separator = if stage.url().contains('?') { '&' } else { '?' };
+    let url = format!("{}{separator}danger_accept_unsafe_server=true", stage.url());
     stage.party_at(0, &url).acquire("x").lease().release().unwrap();
 }
