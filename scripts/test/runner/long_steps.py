@@ -59,12 +59,14 @@ def _torture(name: str, backend: str, report: str) -> Step:
     return _alone(name, f"{variables} scripts/test/torture.sh")
 
 
-_ON_REDIS = rust(
-    "engine", "core/engine", "--skip postgres --skip zookeeper --skip kvrocks::", ci.SERVERS
-)
+_NOT_ON_REDIS = "--skip postgres --skip zookeeper --skip kvrocks::"
+_ON_REDIS = [
+    rust("engine", "core/engine", f"{_NOT_ON_REDIS} --skip ci::alone::", ci.SERVERS),
+    rust("engine-alone", "core/engine", "ci::alone::", pool=Pool.ALONE),
+]
 _REDIS_SERVERS = ["valkey", "redis-8", "redis-6.2"]
 _SERVERS = [
-    *(_on_server(_ON_REDIS, server) for server in _REDIS_SERVERS),
+    *(_on_server(step, server) for server in _REDIS_SERVERS for step in _ON_REDIS),
     _on_server(rust("engine", "core/engine", "--ignored kvrocks::"), "kvrocks"),
     _on_server(rust("engine", "core/engine", "postgres::", ci.SERVERS), "postgres-18"),
     rust("engine-idle", "core/engine", "--ignored postgres::", ci.SERVERS),
