@@ -320,15 +320,19 @@ fn where_fencelock_is_stricter_and_what_errors_say() {
     lab.compare(&[&root], &[], &lab.servers(&root));
     let weak = ["-sha1", &format!("{NAME} -sha1")].map(|recipe| lab.server(&root, recipe));
     lab.compare_for(HOST, Stricter("sign with SHA-256 or SHA-384"), &[&root], &[], &weak);
-    for (key, kind, words) in [
-        ("short", "rsa:1024", "fewer than 2048 bits"),
-        // Only aws-lc-rs has this curve.
-        #[cfg(feature = "ring")]
-        ("p521", "ec -pkeyopt ec_paramgen_curve:P-521", "algorithm that fencelock lacks"),
+    // Only aws-lc-rs has P-521.
+    let p521 = if cfg!(feature = "ring") {
+        Stricter("algorithm that fencelock lacks")
+    } else {
+        SameAsOpenssl
+    };
+    for (key, kind, expected) in [
+        ("short", "rsa:1024", Stricter("fewer than 2048 bits")),
+        ("p521", "ec -pkeyopt ec_paramgen_curve:P-521", p521),
     ] {
         lab.key(key, kind);
         let ca = lab.ca(key, &root, CA);
-        lab.compare_for(HOST, Stricter(words), &[&root], &[&ca], &lab.servers(&ca));
+        lab.compare_for(HOST, expected, &[&root], &[&ca], &lab.servers(&ca));
     }
     let limited = lab.root(&format!("{CA} nameConstraints=permitted;DNS:shop.test"));
     let bare = [lab.issue("server", "/CN=db", Some(&root), "")];
