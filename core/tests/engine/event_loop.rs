@@ -186,6 +186,9 @@ fn acquire_and_release_take_two_calls_on_the_loops_connection() {
 
 #[test]
 fn requests_started_while_a_reply_is_outstanding_are_sent_together() {
+    // These fit into a new client's window. Further requests would take the shared connection, and the
+    // engine's thread could deliver their leases before this thread has delivered the first.
+    const COUNT: usize = 60;
     let stage = Stage::new();
     let (mut driver, client) = default_loop(&stage);
     let (send, outcomes) = channel();
@@ -193,23 +196,23 @@ fn requests_started_while_a_reply_is_outstanding_are_sent_together() {
     let begin = |i: usize| driver.begin(&client, &format!("lock {i}"), None, &send);
     let first = begin(0);
     assert!(!driver.event_loop.take_unsent(), "alone, it is sent at once");
-    let others: Vec<_> = (1..100).map(begin).collect();
+    let others: Vec<_> = (1..COUNT).map(begin).collect();
     assert!(driver.event_loop.take_unsent());
     assert!(!driver.event_loop.take_unsent(), "told once");
     driver.event_loop.flush();
     stage.server.resume();
-    let leases: Vec<_> = (0..100).map(|_| driver.next(&outcomes).unwrap()).collect();
+    let leases: Vec<_> = (0..COUNT).map(|_| driver.next(&outcomes).unwrap()).collect();
     drop((first, others));
     // The leases arrive in the order of the requests.
     let names: Vec<_> = leases.iter().map(|lease| lease.name().to_owned()).collect();
-    assert_eq!(names, (0..100).map(|i| format!("lock {i}")).collect::<Vec<_>>());
+    assert_eq!(names, (0..COUNT).map(|i| format!("lock {i}")).collect::<Vec<_>>());
     let releases: Vec<_> = leases.iter().map(|lease| driver.begin_release(lease, None)).collect();
     for released in releases {
         driver.next(&released).unwrap();
     }
     let exists =
         |i| redis::cmd("EXISTS").arg(format!("lock {i}")).query(&mut stage.server.connection());
-    assert!((0..100).all(|i| exists(i) == Ok(false)));
+    assert!((0..COUNT).all(|i| exists(i) == Ok(false)));
 }
 
 #[test]
