@@ -114,9 +114,10 @@ impl Records {
     pub(crate) fn event(&mut self, event: Event, client: &Client) {
         let tls = client.tls();
         let record = match event {
-            Event::Connect { connection, place, is_private } => {
+            Event::Connect { connection, place, is_private, probes_often } => {
                 let skip = client.addresses_to_skip(connection);
-                let address = address_as_json(&place, skip, tls.filter(|_| is_private));
+                let tls = tls.filter(|_| is_private);
+                let address = address_as_json(&place, skip, probes_often, tls);
                 return self.add(Record::new(kind::CONNECT, connection), address.to_string());
             }
             Event::StartTls { connection, host } => {
@@ -176,13 +177,22 @@ pub(crate) fn without_nulls(mut object: Value) -> Value {
     object
 }
 
-fn address_as_json(place: &Address, skip: usize, tls: Option<&HostTls>) -> Value {
+fn address_as_json(
+    place: &Address,
+    skip: usize,
+    probes_often: bool,
+    tls: Option<&HostTls>,
+) -> Value {
     let skip = (skip > 0).then_some(skip);
     let tls_for = |host| tls.map(|tls| tls_as_json(tls, host));
     without_nulls(match place {
-        Address::Host((host, port)) => {
-            json!({ "host": host, "port": port, "skip": skip, "tls": tls_for(host) })
-        }
+        Address::Host((host, port)) => json!({
+            "host": host,
+            "port": port,
+            "skip": skip,
+            "probes_often": probes_often.then_some(true),
+            "tls": tls_for(host),
+        }),
         Address::Socket(path) => json!({ "path": path, "skip": skip, "tls": tls_for("") }),
     })
 }

@@ -68,23 +68,21 @@ impl Dialer {
 
     async fn open(self, dial: Dial) -> Result<Opened, Failure> {
         self.refresh_credentials(&dial).await;
-        let (name, deadline) = (&dial.name, dial.deadline);
         let (host, port) = match &dial.to {
             Address::Host(host) => host,
             Address::Socket(path) => {
-                let stream = connect_until(name, deadline, unix::connect(path.as_ref())).await;
+                let stream = connect_until(&dial, unix::connect(path.as_ref())).await;
                 let stream = stream.map_err(Failure::Unreachable)?;
                 let peer = unix::peer_id(&stream);
                 return Ok(Opened { stream: Stream::new(stream), endpoints: None, peer });
             }
         };
         if let Some(settings) = self.tls_for(&dial, host)? {
-            let (stream, _) = tls::open(name, &settings, host, *port, dial.skip, deadline).await?;
+            let (stream, _) = tls::open(&dial, &settings, host, *port).await?;
             let endpoints = endpoints(tls::tcp_stream(&stream));
             return Ok(Opened { stream: Stream::new(stream), endpoints, peer: None });
         }
-        let (stream, _) =
-            open_tcp(name, host, *port, dial.skip, deadline).await.map_err(Failure::Unreachable)?;
+        let (stream, _) = open_tcp(&dial, host, *port).await.map_err(Failure::Unreachable)?;
         let endpoints = endpoints(&stream);
         Ok(Opened { stream: Stream::new(stream), endpoints, peer: None })
     }

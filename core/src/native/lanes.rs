@@ -124,12 +124,11 @@ pub(super) fn open(
 
 async fn connect(session: &Session, dial: &Dial) -> Result<(Bytes, Connected), Failure> {
     session.dialer.refresh_credentials(dial).await;
-    let (name, deadline) = (&dial.name, dial.deadline);
     let failed = |error| session.dialer.diagnose(&error);
     let (host, port) = match &dial.to {
         Address::Host(host) => host,
         Address::Socket(path) => {
-            let stream = connect_until(name, deadline, unix::connect(path.as_ref())).await;
+            let stream = connect_until(dial, unix::connect(path.as_ref())).await;
             let stream = stream.map_err(Failure::Unreachable)?.into_std().map_err(failed)?;
             return Ok((
                 Bytes::Unix(stream),
@@ -138,13 +137,11 @@ async fn connect(session: &Session, dial: &Dial) -> Result<(Bytes, Connected), F
         }
     };
     if let Some(settings) = session.dialer.tls_for(dial, host)? {
-        let (stream, round_trip) =
-            tls::open(name, &settings, host, *port, dial.skip, deadline).await?;
+        let (stream, round_trip) = tls::open(dial, &settings, host, *port).await?;
         let connected = Connected { round_trip, endpoints: endpoints(tls::tcp_stream(&stream)) };
         return Ok((Bytes::Tls(Box::new(tls::into_socket(stream).map_err(failed)?)), connected));
     }
-    let (stream, round_trip) =
-        open_tcp(name, host, *port, dial.skip, deadline).await.map_err(Failure::Unreachable)?;
+    let (stream, round_trip) = open_tcp(dial, host, *port).await.map_err(Failure::Unreachable)?;
     let connected = Connected { round_trip, endpoints: endpoints(&stream) };
     Ok((Bytes::Tcp(stream.into_std().map_err(failed)?), connected))
 }

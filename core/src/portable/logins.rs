@@ -97,11 +97,12 @@ impl Client {
     }
 
     fn open_now(&mut self, connection: ConnectionId, dial: Dial) {
-        let (place, is_private) = (dial.to.clone(), dial.tls);
+        let Dial { to: place, tls: is_private, probes_often, .. } = dial.clone();
         if is_private {
             self.logins.reload_certificate();
         }
-        self.events.push_back(Event::Connect { connection: connection.0, place, is_private });
+        let event = Event::Connect { connection: connection.0, place, is_private, probes_often };
+        self.events.push_back(event);
         self.opening.push((connection, Opening::Dialing(dial)));
     }
 }

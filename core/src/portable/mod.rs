@@ -75,6 +75,8 @@ pub enum Event {
         place: Address,
         /// Whether to use TLS, with the settings of [`Client::tls`].
         is_private: bool,
+        /// Whether to send a keepalive probe, or begin a further TCP handshake, about each second.
+        probes_often: bool,
     },
     /// Perform a TLS handshake ([`Client::tls`]) on an open connection, then call
     /// [`Client::tls_started`] or [`Client::broken`].

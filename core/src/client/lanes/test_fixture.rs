@@ -94,7 +94,7 @@ impl LaneSource for Backend {
 
     fn dial(&self, _: LaneGroup, _: Moment) -> Option<Dial> {
         let (to, name) = (Address::Socket(String::new()), String::new());
-        Some(Dial { to, name, tls: false, deadline: Moment::NEVER, skip: 0 })
+        Some(Dial { to, name, tls: false, deadline: Moment::NEVER, skip: 0, probes_often: false })
     }
 
     fn next_connection(&mut self) -> ConnectionId {

@@ -9,11 +9,10 @@ use tokio::net::TcpStream;
 
 use super::Stream;
 use super::tcp::ServerLabel;
-use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::tls::TlsOptions;
 use crate::process::descriptor::{AsFd, BorrowedFd};
-use crate::protocol::{Failure, Handshake};
+use crate::protocol::{Dial, Failure, Handshake};
 
 #[derive(Debug)]
 pub(crate) enum Settings {}
@@ -69,12 +68,10 @@ impl TlsSocket {
 }
 
 pub(crate) fn open(
-    _: ServerLabel<'_>,
+    _: &Dial,
     settings: &Settings,
     _: &str,
     _: u16,
-    _: usize,
-    _: Moment,
 ) -> Ready<Result<(TcpStream, Duration), Failure>> {
     match *settings {}
 }

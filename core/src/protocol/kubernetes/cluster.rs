@@ -101,7 +101,14 @@ impl Cluster {
 
     pub(super) fn dial(&self, deadline: Moment) -> Dial {
         let to = Address::Host(self.host.clone());
-        Dial { to, name: self.name(), tls: self.tls.is_some(), deadline, skip: 0 }
+        Dial {
+            to,
+            name: self.name(),
+            tls: self.tls.is_some(),
+            deadline,
+            skip: 0,
+            probes_often: false,
+        }
     }
 
     /// The file that [`read_token`](Self::read_token) reads.

@@ -80,7 +80,7 @@ impl Server {
             (None, Some(address)) => Address::Host((address.to_string(), self.host.1)),
             (None, None) => Address::Host(self.host.clone()),
         };
-        Dial { to, name: self.to_string(), tls: false, deadline, skip: 0 }
+        Dial { to, name: self.to_string(), tls: false, deadline, skip: 0, probes_often: false }
     }
 }
 

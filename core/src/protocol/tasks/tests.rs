@@ -132,7 +132,14 @@ fn note(text: impl Into<String>) {
 
 fn dial() -> Dial {
     let to = Address::Host(("server".to_owned(), 1));
-    Dial { to, name: "server".to_owned(), tls: false, deadline: now() + ms(100), skip: 0 }
+    Dial {
+        to,
+        name: "server".to_owned(),
+        tls: false,
+        deadline: now() + ms(100),
+        skip: 0,
+        probes_often: false,
+    }
 }
 
 struct OnDrop<F: FnMut()>(F);

@@ -89,7 +89,7 @@ impl Ensemble {
     pub(super) fn dial(&self, number: usize, skip: usize, deadline: Moment) -> Dial {
         let host = &self.url.hosts[number];
         let (to, name) = (Address::Host(host.clone()), Name(host).to_string());
-        Dial { to, name, tls: self.tls.is_some(), deadline, skip }
+        Dial { to, name, tls: self.tls.is_some(), deadline, skip, probes_often: false }
     }
 
     /// The error for a server that accepts connections and closes them without a reply.

@@ -71,7 +71,7 @@ impl Host {
         let result = call(client, Moment::from_nanos(1) + self.began.elapsed());
         while let Some(event) = client.next_event() {
             match event {
-                Event::Connect { connection, place, is_private } => {
+                Event::Connect { connection, place, is_private, .. } => {
                     self.connect(connection, place, is_private);
                 }
                 Event::CredentialsWanted { .. } => unreachable!("the client has no such function"),

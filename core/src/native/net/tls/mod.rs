@@ -26,12 +26,11 @@ pub(crate) use self::settings::Settings;
 pub(crate) use self::trust::offline;
 pub(crate) use self::upgrade::upgrade;
 use super::silent_addresses::FirstAnswer;
-use super::tcp::{ServerLabel, open_tcp};
-use crate::base::clock::Moment;
+use super::tcp::open_tcp;
 use crate::base::error::Result;
 use crate::base::tls::handshake::silent;
 use crate::process::descriptor::{AsFd, BorrowedFd};
-use crate::protocol::Failure;
+use crate::protocol::{Dial, Failure};
 
 /// A socket with a TLS session over it.
 #[derive(Debug)]
@@ -45,32 +44,29 @@ pub(crate) struct TlsSocket {
 /// Retries once if the connection is cut during the handshake: a plain connection would be open by
 /// then, and its requests would be retried after a cut.
 pub(crate) async fn open(
-    server: ServerLabel<'_>,
+    dial: &Dial,
     settings: &Settings,
     host: &str,
     port: u16,
-    skip: usize,
-    deadline: Moment,
 ) -> Result<(TlsStream<TcpStream>, Duration), Failure> {
     let mut may_retry = true;
     loop {
-        let (stream, time) =
-            open_tcp(server, host, port, skip, deadline).await.map_err(Failure::Unreachable)?;
+        let (stream, time) = open_tcp(dial, host, port).await.map_err(Failure::Unreachable)?;
         let mut answer = FirstAnswer::expect_from(stream.peer_addr().ok());
         let connecting =
             TlsConnector::from(settings.config.clone()).connect(settings.name.clone(), stream);
-        match tokio::time::timeout_at(deadline.to_tokio_instant(), connecting).await {
+        match tokio::time::timeout_at(dial.deadline.to_tokio_instant(), connecting).await {
             Ok(Err(error)) if may_retry && handshake::is_transport_failure(&error) => {
                 may_retry = false;
             }
             Ok(Err(error)) => {
-                return Err(Failure::Tls(handshake::failed(server, settings, &error)));
+                return Err(Failure::Tls(handshake::failed(&dial.name, settings, &error)));
             }
             Ok(Ok(opened)) => {
                 answer.mark_received();
                 return Ok((opened, time));
             }
-            Err(_) => return Err(Failure::Tls(silent(server))),
+            Err(_) => return Err(Failure::Tls(silent(&dial.name))),
         }
     }
 }
