@@ -859,6 +859,7 @@ public:
   }
 
   /// Acquires a lock. The wait in the queue has no limit, unless a timeout is given.
+  /// A recovery pause of Redis can add up to 1.2 s to the timeout, once.
   Lease acquire(std::string_view name, std::optional<std::chrono::milliseconds> timeout = {}) {
     return take(name, timeout, nullptr);
   }

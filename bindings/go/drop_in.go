@@ -40,6 +40,9 @@ func init() {
 	dropin.PollInterval = func(interval time.Duration) any {
 		return LockOption{named: engine.TimeOption("poll_interval", interval)}
 	}
+	dropin.AttemptTimeout = func(timeout time.Duration) any {
+		return LockOption{named: engine.TimeOption("attempt_timeout", timeout)}
+	}
 	dropin.OfDropIn = func() any { return LockOption{named: engine.FlagOption("drop_in", true)} }
 	dropin.Invalid = invalidArgument
 	dropin.IsOfFullServer = func(err error) bool {

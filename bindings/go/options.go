@@ -28,6 +28,7 @@ type LockOption struct {
 
 // WaitAtMost limits how long [Client.Lock] and [Client.WithLock] wait for the lock. It does not limit the work under
 // the lock. By default, they wait until the context is done. With 0, they make one attempt.
+// A recovery pause of Redis can add up to 1.2 s, once. It does not prolong the context's deadline.
 func WaitAtMost(limit time.Duration) LockOption {
 	if limit <= 0 {
 		return LockOption{limitsWait: true}
@@ -125,7 +126,7 @@ func RecoveryPause(pause time.Duration) ClientOption {
 }
 
 // DangerAcceptUnsafeServer takes locks on a Redis that reports that it can't keep them, such as one with the eviction
-// policy allkeys-lru. Two clients can then hold one lock. Without it, each acquire on such a server fails with
+// policy allkeys-lru. Two clients can then hold one lock. Without it, [Connect] and each acquire fail with
 // [ErrUnsupported].
 func DangerAcceptUnsafeServer() ClientOption {
 	return ClientOption{func(o *engine.ClientOptions) { o.AcceptUnsafeServer = true }}

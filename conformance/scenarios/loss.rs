@@ -2,7 +2,7 @@
 
 use fencelock_conformance::backend::{Backend, UNUSED_TOKEN};
 use fencelock_conformance::lease::Lease;
-use fencelock_conformance::line::DriverError;
+use fencelock_conformance::line::{DriverError, Fields};
 use fencelock_conformance::runner::Scenario;
 use fencelock_conformance::stage::{Stage, eventually};
 use fencelock_conformance::support::boot_nanos;
@@ -240,7 +240,10 @@ fn a_lease_outlasts_its_eviction(stage: &Stage) {
 fn a_server_that_evicts_any_key_is_refused(stage: &Stage) {
     stage.redis::<()>(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
     stage.redis::<()>(&["CONFIG", "SET", "maxmemory", "1gb"]);
-    assert_eq!(stage.party(0).acquire("x").expect_error().kind, "unsupported");
+    assert_eq!(crate::bad_input::connect_error(stage, stage.url()).kind, "unsupported");
+    let lazy = Fields::default().with("url", stage.url()).with("lazy", 1);
+    let party = stage.connect(stage.driver(0), &lazy).unwrap();
+    assert_eq!(party.acquire("x").expect_error().kind, "unsupported");
     let separator = if stage.url().contains('?') { '&' } else { '?' };
     let url = format!("{}{separator}danger_accept_unsafe_server=true", stage.url());
     stage.party_at(0, &url).acquire("x").lease().release().unwrap();

@@ -31,7 +31,8 @@ fn options() -> BTreeSet<String> {
     let rows = table.split_once("\n}").unwrap().0.lines().filter(|line| line.contains(" => "));
     let names = rows.map(|row| row.split_once(':').unwrap().0.trim().to_owned());
     // In other languages the first three are methods. The rest serve the drop-ins.
-    let excluded = "adopt every campaign drop_in expiry token outage poll_interval replaces";
+    let excluded =
+        "adopt every campaign drop_in expiry token outage poll_interval attempt_timeout replaces";
     names.filter(|name| excluded.split(' ').all(|other| other != name)).collect()
 }
 

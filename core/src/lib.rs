@@ -215,7 +215,7 @@ pub use {
     process::per_process::PerProcess,
     process::signals::{SignalMask, forward_raised_signals, without_sigpipe},
     process::threads::spawn_thread,
-    protocol::redis::eviction::{Eviction, Hazard, eviction, hazard},
+    protocol::redis::eviction::{Eviction, Hazard, eviction, eviction_remedy, hazard},
 };
 
 // The examples in the manual run as doctests.

@@ -44,13 +44,13 @@ test("acquire rejects at the given timeout", async (t) => {
     await holder.release();
 });
 
-test("the default timeout of 8 s outlasts the default TTL of a crashed holder", async (t) => {
+test("the default timeout of 12 s outlasts a recovery pause, and the default TTL of a crashed holder", async (t) => {
     const [create, acquire] = [t.mock.method(client, "lock"), t.mock.method(Lock.prototype, "acquire")];
     const lock = new DistributedLock("c", { client });
     await lock.acquire();
     await lock.release();
     assert.deepEqual(create.mock.calls.at(-1)?.arguments, ["c", { ttl: 4000, label: undefined }]);
-    assert.deepEqual(acquire.mock.calls[0]?.arguments, [{ timeout: 8000 }]);
+    assert.deepEqual(acquire.mock.calls[0]?.arguments, [{ timeout: 12_000 }]);
 });
 
 test("a release after a timeout does not free what another function holds", async () => {

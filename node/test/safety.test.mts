@@ -23,7 +23,8 @@ after(async () => {
 
 test("an evicting server needs dangerAcceptUnsafeServer", async () => {
     const refusal = { name: "UnsupportedError", message: /allkeys-lru/ };
-    await using refused = await connect(redis, PATIENT);
+    await assert.rejects(connect(redis, PATIENT), refusal);
+    await using refused = await connect(redis, { ...PATIENT, lazy: true });
     await assert.rejects(refused.lock("a").acquire(), refusal);
     await assert.rejects(new DistributedLock("a", { client: refused }).acquire(), refusal);
     await using allowed = await connect(redis, { ...PATIENT, dangerAcceptUnsafeServer: true });
@@ -46,7 +47,7 @@ test("a bad value names its option", async () => {
 });
 
 test("the drop-ins lock on an evicting server", async () => {
-    await using client = await connect(redis, PATIENT);
+    await using client = await connect(redis, { ...PATIENT, lazy: true });
     const redlock = new Redlock([client]);
     await (await redlock.acquire(["fixed", "other"], LONG_TTL)).release();
     assert.equal(await redlock.using(["renewed"], LONG_TTL, () => redis.exists("renewed")), 1);

@@ -113,7 +113,7 @@ def test_a_server_that_may_evict_locks_is_a_warning(own_server: Server, records:
     with redis.Redis(port=own_server.port) as raw:
         raw.config_set("maxmemory", "100mb")
         raw.config_set("maxmemory-policy", "allkeys-lru")
-    with fencelock.connect(own_server.url):
+    with fencelock.connect(own_server.url, danger_accept_unsafe_server=True):
         record = records.wait_for("allkeys-lru")
     assert record.levelno == logging.WARNING
 

@@ -27,8 +27,10 @@ def evicting(own_server: Server) -> Iterator[redis.Redis]:
 
 
 def test_an_evicting_server_needs_the_option(evicting: redis.Redis) -> None:
+    with pytest.raises(UnsupportedError, match="allkeys-lru"):
+        fencelock.connect(evicting, **PATIENT)
     with (
-        fencelock.connect(evicting, **PATIENT) as client,
+        fencelock.connect(evicting, lazy=True, **PATIENT) as client,
         pytest.raises(UnsupportedError, match="allkeys-lru"),
     ):
         client.lock("a").acquire()
@@ -120,7 +122,7 @@ def test_only_celerys_drop_ins_run_on_an_evicting_server(own_server: Server) -> 
 
     def run(base: type[LockedTask]) -> object:
         app = Celery(set_as_current=False)
-        with fencelock.connect(own_server.url, **PATIENT) as client:
+        with fencelock.connect(own_server.url, lazy=True, **PATIENT) as client:
             options: dict[str, Any] = {"base": base, "lock_client": client, "shared": False}
             return app.task(bind=True, **options)(report).apply().get()
 

@@ -147,8 +147,8 @@ pub unsafe extern "C" fn fencelock_client_options_set_recovery_pause_ms(
 }
 
 /// A non-zero value takes locks on a Redis that reports that it can't keep them, such as one with
-/// the eviction policy `allkeys-lru`. Two clients can then hold one lock. Default 0: each acquire
-/// on such a server fails with `FENCELOCK_UNSUPPORTED`. Any thread.
+/// the eviction policy `allkeys-lru`. Two clients can then hold one lock. Default 0: connecting
+/// and each acquire fail with `FENCELOCK_UNSUPPORTED`. Any thread.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`.
 #[unsafe(no_mangle)]

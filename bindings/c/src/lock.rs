@@ -70,7 +70,7 @@ pub(crate) fn to_timeout(timeout_ms: u64) -> Option<Duration> {
 
 /// Acquires a lock, and waits in the queue for `timeout_ms` ms at most. 0 makes one attempt,
 /// `FENCELOCK_FOREVER` is no limit. Blocks for so long. Locks are not reentrant: a thread that
-/// already holds the lock would wait for itself.
+/// already holds the lock would wait for itself. A recovery pause of Redis can add up to 1.2 s, once.
 ///
 /// `name` is UTF-8 of `name_len` bytes, 1 to 512 with the client's prefix, and needs no NUL.
 /// For a C string, `name_len` may be `FENCELOCK_AUTO_LENGTH`.

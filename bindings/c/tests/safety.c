@@ -19,7 +19,8 @@ int main(int count, char **arguments) {
   OK(fencelock_client_options_new(&settings, &error));
   OK(fencelock_client_options_set_connect_timeout_ms(settings, HANG_LIMIT_MS, &error));
   OK(fencelock_client_options_set_response_timeout_ms(settings, HANG_LIMIT_MS, &error));
-  expect_acquire(FENCELOCK_UNSUPPORTED, evicting, settings, NULL);
+  fencelock_client *client = NULL;
+  EXPECT(FENCELOCK_UNSUPPORTED, fencelock_connect(evicting, settings, &client, &error));
   OK(fencelock_client_options_set_danger_accept_unsafe_server(settings, 1, &error));
   expect_acquire(FENCELOCK_OK, evicting, settings, NULL);
 
@@ -32,7 +33,6 @@ int main(int count, char **arguments) {
   expect_acquire(FENCELOCK_INVALID_ARGUMENT, NULL, settings, long_ttl);
   CHECK(fencelock_options_free(long_ttl) == FENCELOCK_OK);
 
-  fencelock_client *client = NULL;
   fencelock_error *refusal = NULL;
   OK(fencelock_client_options_set_recovery_pause_ms(settings, 5, &error));
   CHECK(fencelock_connect(NULL, settings, &client, &refusal) == FENCELOCK_INVALID_ARGUMENT);

@@ -111,8 +111,12 @@ impl Server {
         ClientOptions::new().connect_timeout(timeout).response_timeout(timeout)
     }
 
+    /// Connects, also to a server that can't keep a lock. Only an acquire fails there.
     fn connect(&self) -> Result<Client, Error> {
-        self.connect_within(None)
+        match self.connect_within(None) {
+            Err(error) if error.kind() == ErrorKind::Unsupported => self.connect_lazily(),
+            connected => connected,
+        }
     }
 
     /// As [`Self::connect`], but connects at the first use, so the server may be down for now.

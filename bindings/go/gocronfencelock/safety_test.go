@@ -11,7 +11,10 @@ import (
 
 func TestJobsRunOnAnEvictingServer(t *testing.T) {
 	t.Parallel()
-	client := connect(t, testredis.Start(t, "maxmemory 100mb", "maxmemory-policy allkeys-lru"))
+	server := testredis.Start(t, "maxmemory 100mb", "maxmemory-policy allkeys-lru")
+	client, err := fencelock.Connect(t.Context(), server.URL(), fencelock.Lazy())
+	must(t, err)
+	defer client.Close()
 	lock, err := NewLocker(client).Lock(t.Context(), "report")
 	must(t, err)
 	must(t, lock.Unlock(t.Context()))

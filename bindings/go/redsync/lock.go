@@ -73,28 +73,29 @@ func (m *Mutex) acquire(ctx context.Context, value *string, tries int, wait time
 		return err
 	}
 	defer done()
-	timeouts := float64(max(m.expiryFraction(m.timeoutFactor), minTimeout)) * float64(tries)
-	limit := wait + cappedDuration(timeouts)
+	timeouts := cappedDuration(float64(max(m.expiryFraction(m.timeoutFactor), minTimeout)) * float64(tries))
+	limit := wait + timeouts
 	unchecked := m.checkKeys(ctx, limit)
 	// If the check of the keys has refused the go-redis client or timed out, the call fails. Any other failure is an
 	// outage, which the acquire below waits out or reports. The check is then repeated after the grant.
 	if errors.Is(unchecked, fencelock.ErrInvalidArgument) || errors.Is(unchecked, context.DeadlineExceeded) {
 		return toRedsyncError(unchecked)
 	}
-	limited, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
 	fixed := dropin.FixedExpiry(m.expiry, value).(fencelock.LockOption)
 	ofDropIn := dropin.OfDropIn().(fencelock.LockOption)
 	pace := dropin.PollInterval(wait / time.Duration(max(tries-1, 1))).(fencelock.LockOption)
-	lease, err := client.Lock(limited, m.name, fixed, ofDropIn, pace, fencelock.WaitAtMost(wait))
+	patience := dropin.AttemptTimeout(timeouts).(fencelock.LockOption)
+	lease, err := client.Lock(ctx, m.name, fixed, ofDropIn, pace, patience, fencelock.WaitAtMost(wait))
 	switch {
-	case err != nil && limited.Err() != nil && ctx.Err() == nil:
-		return toRedsyncError(fmt.Errorf("%w (the deadline is that of WithTimeoutFactor)", err))
+	case errors.Is(err, fencelock.ErrUnavailable) && ctx.Err() == nil:
+		return toRedsyncError(fmt.Errorf("%w (WithTimeoutFactor sets the time for the server's response)", err))
 	case errors.Is(err, fencelock.ErrTimeout) && ctx.Err() == nil:
 		return takenError()
 	case err != nil:
 		return toRedsyncError(err)
 	}
+	limited, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
 	if unchecked != nil {
 		if err := m.checkKeys(ctx, limit); err != nil {
 			// The error is ignored, as the engine retries an unconfirmed release.

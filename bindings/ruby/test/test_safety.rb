@@ -18,7 +18,7 @@ class TestSafety < Minitest::Test
   def teardown = @client&.close
 
   def test_an_evicting_server_needs_the_option
-    assert_match "allkeys-lru", assert_raises(Fencelock::UnsupportedError) { connect.lock(name).acquire }.message
+    assert_match "allkeys-lru", assert_raises(Fencelock::UnsupportedError) { connect }.message
     assert connect(danger_accept_unsafe_server: true).lock(name).synchronize(&:held?)
   end
 
@@ -35,14 +35,14 @@ class TestSafety < Minitest::Test
   end
 
   def test_a_unique_job_works_on_an_evicting_server
-    job = Fencelock.const_get(:JobLock).new(connect, name, "1", strategy: :until_and_while_executing)
+    job = Fencelock.const_get(:JobLock).new(connect(lazy: true), name, "1", strategy: :until_and_while_executing)
     assert job.enqueue(0)
     assert job.run("#{name}:run", fetched: false) { assert_predicate Fencelock.job_lease, :held? }
   end
 
   def test_with_advisory_lock_works_on_an_evicting_server
     ActiveRecord::Base.establish_connection(Servers.url("postgres"))
-    Fencelock::AdvisoryLocks.client = connect
+    Fencelock::AdvisoryLocks.client = connect(lazy: true)
     [nil, HANG_LIMIT].each { |timeout| assert ActiveRecord::Base.with_advisory_lock(name, timeout, &:held?) }
   end
 end

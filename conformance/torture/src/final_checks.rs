@@ -140,7 +140,7 @@ fn leftovers(stage: &Stage, locks: &[String]) -> Vec<String> {
             None => stage.redis_with_retry(&["PTTL", key]),
         };
         let has_fence = key.ends_with(":fl:f") || key.ends_with("watermark:fl:w");
-        let is_memo = key.ends_with("history:fl:w") || key.ends_with("pause:fl:w");
+        let is_memo = key.ends_with("pause:fl:w") || key.ends_with("sweep:fl:w");
         !(is_memo || is_swept_later(key) || has_fence && (0..MAX_FENCE_RECORD_TTL).contains(&ttl))
     });
     left

@@ -401,6 +401,7 @@ pub struct Acquire(AcquireState);
 
 impl Acquire {
     /// The longest wait for the lock; zero makes one attempt. Default: no limit.
+    /// A recovery pause of Redis can add up to 1.2 s, once.
     pub fn timeout(mut self, time: Duration) -> Self {
         self.0.wait_limit = wait_limit(Some(time));
         self

@@ -15,11 +15,13 @@ pub struct Inspection {
     pub holder: Option<Holder>,
     /// The number of waiters in the queue. Dead waiters count until they are noticed.
     pub waiters: u64,
+    /// Whether Redis had lost the lock's key, and the eviction guard has rebuilt it.
+    pub(crate) is_rebuilt: bool,
 }
 
 impl Inspection {
     pub(crate) fn new(name: String, holders: Vec<Holder>, waiters: u64) -> Self {
-        Self { name, holder: holders.first().cloned(), holders, waiters }
+        Self { name, holder: holders.first().cloned(), holders, waiters, is_rebuilt: false }
     }
 }
 

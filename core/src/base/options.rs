@@ -178,7 +178,7 @@ impl ClientOptions {
 
     /// Takes locks on a Redis that reports that it can't keep them, such as one with the eviction
     /// policy `allkeys-lru`. Two clients can then hold one lock. The URL's parameter of the same
-    /// name allows that, too. Default false: each acquire fails with `Unsupported`.
+    /// name allows that, too. Default false: `connect` and each acquire fail with `Unsupported`.
     pub fn danger_accept_unsafe_server(mut self, accept: bool) -> Self {
         self.danger_accept_unsafe_server = accept;
         self
@@ -263,6 +263,9 @@ lock_options! {
     /// longer than usual. Heartbeats and the poll at the holder's expiry keep their times. It has an
     /// effect only together with `expiry`, `outage` or `replaces`.
     poll_interval: Option<Duration> => Option<Duration> = None;
+    /// How long the server may take for each single attempt, if that is less than the response timeout.
+    /// It has an effect only together with `expiry`, `outage` or `replaces`.
+    attempt_timeout: Option<Duration> => Option<Duration> = None;
     /// The [`id`](crate::Holder::id) of a holder whose lease the acquire ends, after it has joined
     /// the queue.
     replaces: Option<String> => Option<Arc<str>> = None;

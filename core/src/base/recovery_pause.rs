@@ -7,16 +7,17 @@ use crate::base::error::{Error, Result};
 
 /// The longest that the default pause can become. `lua/pause.lua` has the same number.
 pub(crate) const LONGEST_DEFAULT_PAUSE: Duration = Duration::from_secs(10);
-/// A call waits for the default pause, instead of failing, if at most this much of it is left. That
-/// is the 1.1 s with which `lua/pause.lua` begins it, and a margin for the client's clock.
+/// A call waits for a pause, instead of failing, if at most this much of it is left, and may outlast its
+/// timeout by as much. That is the 1.1 s with which `lua/pause.lua` begins a pause, and a margin for
+/// the client's clock.
 pub(crate) const AWAITED_PAUSE: Duration = Duration::from_millis(1200);
-/// How long after the default pause's end the server may take to confirm it. After that, the cause of
+/// How long after a pause's end the server may take to confirm it. After that, the cause of
 /// a delay is a silent server, and no longer the pause.
 pub(crate) const PAUSE_END_GRACE: Duration = Duration::from_millis(500);
 /// How soon a holder tries again to reach its server, so that it is back within the default pause.
 pub(crate) const RETURN_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Which recovery pause a client makes.
+/// How long a client's recovery pause is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) enum RecoveryPause {
     /// The user has turned the pause off, or the backend is not Redis.

@@ -62,6 +62,16 @@ impl Token {
         Self::parse(&text).unwrap_or(self)
     }
 
+    /// Returns this token with the mark of a drop-in's lease, which `lua/guard.lua` reads. The last of the
+    /// 22 characters has only two random bits, so it is one of `A` to `D`; the mark makes that `E` to `H`.
+    #[must_use]
+    pub(crate) fn marked_if(mut self, is_of_drop_in: bool) -> Self {
+        if let last @ b'A'..=b'D' = &mut self.text[BASE_LEN - 1] {
+            *last += 4 * u8::from(is_of_drop_in);
+        }
+        self
+    }
+
     /// How the token's owner wants to hold the lock.
     pub fn mode(&self) -> Mode {
         match &self.as_bytes()[BASE_LEN..] {

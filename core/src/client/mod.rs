@@ -254,7 +254,7 @@ impl Client {
         }
         if matches!(signal, Signal::Suspect(_)) {
             self.flow.reset_growth();
-            self.protocol.note_restorable(self.machine.restorable_count());
+            self.protocol.note_restorables(self.machine.restorables());
         }
         let protocol = &self.protocol;
         self.machine.handle_signal(signal, &|lock: &str| protocol.status(lock), self.now);
@@ -265,6 +265,7 @@ impl Client {
     pub(crate) fn handle_timeout(&mut self, now: Moment) {
         self.now = now;
         if self.protocol_timeout() <= now {
+            self.protocol.note_leases(&mut self.machine.leased_locks(), now);
             self.handle(Input::Timeout, now);
         }
         if HAS_LANES {

@@ -7,7 +7,7 @@ use crate::base::error::{Error, Result};
 use crate::protocol::{Answer, Granted};
 
 /// The minimum time to wait for a response, however short the caller's timeout is.
-const MIN_RESPONSE_TIMEOUT: Duration = Duration::from_millis(100);
+pub(crate) const MIN_RESPONSE_TIMEOUT: Duration = Duration::from_millis(100);
 /// A client that notices a response timeout at least this late is assumed to have been blocked.
 const BLOCKED_THRESHOLD: Duration = Duration::from_millis(20);
 

@@ -15,6 +15,9 @@ const MAX_LABEL_CHARS: usize = 128;
 /// How many holders an inspection has at most.
 const MAX_HOLDERS: usize = 100;
 
+const REBUILT_ADVICE: &str = "the lock's key was evicted or deleted, and fencelock has rebuilt it; try \
+    again, or if the holder is dead, free the lock by `fencelock release` or force_release";
+
 /// Formats a time in seconds, rounded. Formatting a float would add 15 KB to the WebAssembly module.
 fn seconds(time: Duration) -> String {
     let step_ms = match time.as_millis() {
@@ -111,7 +114,8 @@ pub(super) fn name_holder(error: Error, seen: &Arc<Inspection>) -> Error {
         1 => write!(what, ", with 1 waiter"),
         count => write!(what, ", with {count} waiters"),
     };
-    error.with_message(what).with_inspection(seen.clone())
+    let error = error.with_message(what).with_inspection(seen.clone());
+    if seen.is_rebuilt { error.advise(REBUILT_ADVICE) } else { error }
 }
 
 /// A holder's name for a message. A label must not end a log's line, or control a terminal.

@@ -133,7 +133,7 @@ pub fn scripts() -> [Script; 22] {
 
 /// Returns the source of the script that a server has once its first recovery pause is over.
 pub fn pause_script() -> &'static str {
-    &scripts::pause(false).source
+    include_str!("../protocol/redis/lua/pause.lua")
 }
 
 /// Returns the error for a request on a broken connection. `sent` is true if the server may have

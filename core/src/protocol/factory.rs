@@ -13,7 +13,10 @@ use super::memory::{MemoryProtocol, Stores};
 #[cfg(feature = "postgres")]
 use super::postgres::{self, Database};
 use super::redis::client::{Config, RedisProtocol};
-use super::{Capabilities, ConnectionId, Event, Input, Protocol, Request, RequestId, ServerStatus};
+use super::{
+    Capabilities, ConnectionId, Event, Input, Protocol, Request, RequestId, Restorables,
+    ServerStatus,
+};
 #[cfg(any(feature = "zookeeper", not(target_family = "wasm")))]
 use super::{tasks::Tasks, zookeeper};
 use crate::base::clock::Moment;
@@ -239,8 +242,12 @@ impl Protocol for AnyProtocol {
         forward!(self.poll_timeout())
     }
 
-    fn note_restorable(&mut self, count: usize) {
-        forward!(self.note_restorable(count));
+    fn note_restorables(&mut self, restorables: Restorables) {
+        forward!(self.note_restorables(restorables));
+    }
+
+    fn note_leases(&mut self, locks: &mut dyn Iterator<Item = &str>, now: Moment) {
+        forward!(self.note_leases(locks, now));
     }
 
     fn status(&self, lock: &str) -> ServerStatus {

@@ -117,6 +117,8 @@ pub(crate) enum LaneEvent {
 pub(crate) enum LaneReport {
     /// The server has released this lease. A replica that takes over may still have it.
     Released(Arc<Claim>),
+    /// The lane has tried this lock, on a server that needs upkeep while it is used.
+    Attempted(Arc<str>),
     /// A claim waits for this lock.
     Waiting(Arc<str>),
     /// This lock was granted, and further waiters may share it.

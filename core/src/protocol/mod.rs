@@ -40,7 +40,7 @@ pub(crate) use self::restorable::Restorable;
 pub use self::seam::{Address, Handshake};
 pub(crate) use self::seam::{
     Capabilities, Database, Dial, Endpoints, Event, Failure, Input, Protocol, RequestId,
-    ServerStatus,
+    Restorables, ServerStatus,
 };
 #[cfg(any(
     feature = "kubernetes",

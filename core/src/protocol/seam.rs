@@ -45,9 +45,11 @@ pub(crate) trait Protocol: std::fmt::Debug + Send {
     /// When the protocol needs [`Input::Timeout`]; [`Moment::NEVER`] if it waits for nothing.
     fn poll_timeout(&self) -> Moment;
 
-    /// Notes how many leases and done markers the client would have to restore on a server that
-    /// has lost them. Call it after each [`Signal::Suspect`].
-    fn note_restorable(&mut self, _count: usize) {}
+    /// Notes what a recovery pause can do for the client. Call it after each [`Signal::Suspect`].
+    fn note_restorables(&mut self, _restorables: Restorables) {}
+
+    /// Offers the names of the locks that the client holds. Call it before each [`Input::Timeout`].
+    fn note_leases(&mut self, _locks: &mut dyn Iterator<Item = &str>, _now: Moment) {}
 
     /// Returns what is known about the server of a lock, without sending a request.
     fn status(&self, _lock: &str) -> ServerStatus {
@@ -144,6 +146,15 @@ impl ServerStatus {
     }
 }
 
+/// What a recovery pause can do for a client.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Restorables {
+    /// How many leases and done markers the client would restore on a server that has lost them.
+    pub(crate) count: usize,
+    /// Whether the client has tried locks, but only with fixed expiries that outlast any default pause.
+    pub(crate) has_only_long_expiries: bool,
+}
+
 /// The address of a server.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Address {
@@ -166,6 +177,9 @@ pub(crate) struct Dial {
     /// How many of a name's addresses to move from the front to the end, as they have just answered
     /// in another protocol.
     pub(crate) skip: usize,
+    /// Whether the host has to notice within about a second that the server has vanished and another
+    /// has its address, so that holders are back in that server's recovery pause.
+    pub(crate) probes_often: bool,
 }
 
 /// The addresses of the two ends of a TCP connection.

@@ -72,8 +72,9 @@ pub struct Claim {
     pub is_detached: bool,
     /// Whether the claim writes a job's done marker, which excludes nobody.
     pub is_marker: bool,
-    /// Whether the claim is a drop-in's, whose original also locks on a server that can't keep a lock.
-    pub accepts_unsafe_server: bool,
+    /// Whether the claim is a drop-in's. Its original also locks on a server that can't keep a lock, and
+    /// lets a program free the lock by deleting its key.
+    pub is_of_drop_in: bool,
     /// The [id](super::Holder::id) of a done marker that this one replaces in one step, if the server
     /// still has it.
     pub supersedes: Option<Arc<str>>,
@@ -198,7 +199,7 @@ impl Claim {
             adopts: None,
             is_detached: false,
             is_marker: false,
-            accepts_unsafe_server: false,
+            is_of_drop_in: false,
             supersedes: None,
             grant: None,
             pace: None,
@@ -238,7 +239,7 @@ impl Claim {
     /// The same claim with a new token, at the place in the queue that the old one had. The engine
     /// is notified of its grant.
     pub(crate) fn with_token(&self, token: Token, ticket: u64) -> Self {
-        let token = token.wanting(self.token.mode());
+        let token = token.wanting(self.token.mode()).marked_if(self.is_of_drop_in);
         Self { token, ticket, listener: ENGINE, ..self.clone() }
     }
 }

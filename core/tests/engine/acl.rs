@@ -14,7 +14,7 @@ use crate::proxy::{self, Action};
 use crate::several;
 
 /// Documented permissions that `run_lifecycle` doesn't need. It fails without any of the others.
-const OPTIONAL_RULES: [&str; 12] = [
+const OPTIONAL_RULES: [&str; 15] = [
     // These are always allowed, or serve other setups, such as TLS without a password.
     "+ping",
     "+hello",
@@ -29,6 +29,10 @@ const OPTIONAL_RULES: [&str; 12] = [
     // Only for bundles, which a client can do without.
     "+client|info",
     "+mget",
+    // Without messages, waiters poll.
+    "+subscribe",
+    "+publish",
+    "+pubsub|numsub",
     // Only to learn of a flush before the next renewal.
     "+client|tracking",
 ];
@@ -152,19 +156,20 @@ fn a_missing_eval_permission_is_named() {
 }
 
 #[test]
-fn missing_channels_and_keys_are_named() {
+fn a_user_without_channels_gets_locks_by_polling() {
     let stage = Stage::new();
-    let all = rules(&stage);
-    for (taken, query) in [("&fl:c:*", ""), ("&fl:c:*", "?protocol=2"), ("~*", "")] {
-        let other = format!("{}other:*", &taken[..1]);
-        let rest: Vec<String> = all
-            .iter()
-            .map(|rule| if rule == taken { other.clone() } else { rule.clone() })
-            .collect();
-        stage.query::<i64>("ACL DELUSER app");
-        grant(&stage, "app", &rest);
-        assert_denied(&run_lifecycle(&stage, "app", query).unwrap_err(), taken);
+    stage.query::<()>("ACL SETUSER app on >secret resetchannels ~* +@all");
+    for query in ["", "?protocol=2"] {
+        run_lifecycle(&stage, "app", query).unwrap();
     }
+}
+
+#[test]
+fn missing_keys_are_named() {
+    let stage = Stage::new();
+    let rules: Vec<_> = rules(&stage).iter().map(|rule| rule.replace("~*", "~other:*")).collect();
+    grant(&stage, "app", &rules);
+    assert_denied(&run_lifecycle(&stage, "app", "").unwrap_err(), "~*");
 }
 
 #[test]

@@ -44,11 +44,11 @@ fn count_pauses(
     let counted = count.clone();
     let port = proxy::start(vec![stage.server.port()], move |words| {
         edit(words);
-        // The third argument from the end is the end that the client has awaited.
+        // The fourth argument from the end is the end that the client has awaited.
         let is_end = words[0] == b"EVAL"
             && words[1].starts_with(b"-- pause")
-            && words.len() > 5
-            && words[words.len() - 3] != b"0";
+            && words.len() > 8
+            && words[words.len() - 4] != b"0";
         counted.fetch_add(is_end.into(), Ordering::SeqCst);
         Action::Pass(0)
     });
@@ -146,13 +146,94 @@ fn a_flush_of_scripts_causes_no_pause_where_the_server_shows_its_id() {
 }
 
 #[test]
-fn a_running_client_writes_the_memo_again_after_a_flush() {
+fn after_a_flush_the_next_attempt_writes_the_memo_again() {
     let stage = Stage::new();
-    let _client = connect(&stage.url());
-    let memo = || stage.query::<Option<String>>(&format!("GET {MEMO}"));
-    let before = memo().unwrap();
+    let client = connect(&stage.url());
+    stage.await_caller_connection(&client);
     stage.query::<()>("FLUSHALL");
-    eventually("the memo is back", || memo().as_ref() == Some(&before));
+    // The report of the flush precedes this reply, and anything that it causes precedes the second.
+    client.inspect("a").unwrap();
+    client.inspect("a").unwrap();
+    assert_eq!(stage.query::<u8>("DBSIZE"), 0);
+    take(client.lock("a")).release().unwrap();
+    assert!(stage.query::<bool>(&format!("EXISTS {MEMO}")));
+}
+
+/// Begins a pause by a client that does not wait for its end, and returns the memo.
+fn visit(stage: &Stage, url: &str) -> String {
+    let client = Client::lazy(url, patient()).unwrap();
+    client.inspect("a").unwrap();
+    client.close();
+    stage.query(&format!("GET {MEMO}"))
+}
+
+/// The end of the running pause in a memo, or 0.
+fn end_in(memo: &str) -> i64 {
+    memo.split(' ').nth(2).unwrap().parse().unwrap()
+}
+
+#[test]
+fn a_pause_ends_although_no_client_waits_for_its_end() {
+    let stage = Stage { server: TestServer::start_with_clock() };
+    stage.query::<()>(&format!("ACL SETUSER {}", WITHOUT_INFO[1..].join(" ")));
+    stage.query::<()>("SCRIPT FLUSH");
+    let url = as_app(&stage.url());
+    assert!(end_in(&visit(&stage, &url)) > 0);
+    stage.server.set_clock(60_000);
+    assert_eq!(end_in(&visit(&stage, &url)), 0);
+}
+
+#[test]
+fn the_memo_of_a_snapshot_never_counts_as_a_pause() {
+    const NOW_MS: i64 = 1_800_000_000_000;
+    // These pauses are over, over without a witness, and nearly over.
+    for ends in [0, NOW_MS - 1, NOW_MS + 1] {
+        let stage = Stage { server: TestServer::start_with_clock() };
+        stage.query::<()>(&format!("ACL SETUSER {}", WITHOUT_INFO[1..].join(" ")));
+        stage.query::<()>("SCRIPT FLUSH");
+        stage.server.stop_clock_at(NOW_MS * 1000);
+        let saved = format!("- {} {ends} 0", NOW_MS - 2000);
+        redis::Cmd::set(MEMO, saved).exec(&mut stage.server.connection()).unwrap();
+        // A pause under another prefix says nothing about this memo.
+        let url = as_app(&stage.url());
+        visit(&stage, &format!("{url}?prefix=other:"));
+        assert!(end_in(&visit(&stage, &url)) >= NOW_MS + 1100);
+    }
+}
+
+#[test]
+fn only_a_client_with_nothing_but_long_fixed_expiries_skips_the_long_pause() {
+    let fixed = |seconds| Some(Expiry::After(Duration::from_secs(seconds)));
+    let cases: [(&[_], _); 4] = [
+        (&[fixed(11), Some(Expiry::Never)], false),
+        (&[fixed(11), fixed(10)], true),
+        (&[None, fixed(11)], true),
+        (&[], true),
+    ];
+    for (expiries, asks) in cases {
+        let stage = Stage::new();
+        let asked = Arc::new(AtomicBool::new(false));
+        let noted = asked.clone();
+        let (url, _) = count_pauses(&stage, move |words| {
+            let is_pause = words.len() > 8 && words[3].ends_with(MEMO.as_bytes());
+            noted.fetch_or(is_pause && words[words.len() - 2] != b"0", Ordering::SeqCst);
+        });
+        let client = connect(&url);
+        for (name, &expiry) in ["a", "b"].iter().zip(expiries) {
+            let settings = LockSettings { expiry, ..LockSettings::default() };
+            client
+                .lock(*name)
+                .settings(&settings)
+                .try_acquire()
+                .unwrap()
+                .unwrap()
+                .release()
+                .unwrap();
+        }
+        stage.server.restart_empty();
+        eventually("the client is back", || client.inspect("a").is_ok());
+        assert_eq!(asked.load(Ordering::SeqCst), asks, "{expiries:?}");
+    }
 }
 
 #[test]
@@ -173,7 +254,7 @@ fn a_pause_ends_although_the_servers_clock_stands_still() {
     stage.query::<()>("SCRIPT FLUSH");
     stage.server.stop_clock_at(1_800_000_000_000_000);
     take(connect(&stage.url()).lock("a")).release().unwrap();
-    assert!(stage.query::<String>(&format!("GET {MEMO}")).ends_with(" 0 0 0"));
+    assert!(stage.query::<String>(&format!("GET {MEMO}")).ends_with(" 0 0"));
 }
 
 #[test]

@@ -15,13 +15,13 @@ use crate::recovery_pause::{periodic_job, take};
 use crate::{acl, several, shared_sets};
 
 const LIMIT: &str = "1gb";
-const DAY_MS: i64 = 86_400_000;
+pub(crate) const DAY_MS: i64 = 86_400_000;
 
 fn connect(url: &str) -> Client {
     Client::connect_with(url, patient()).unwrap()
 }
 
-fn configure(server: &TestServer, name: &str, value: &str) {
+pub(crate) fn configure(server: &TestServer, name: &str, value: &str) {
     redis::cmd("CONFIG").arg(("SET", name, value)).exec(&mut server.connection()).unwrap();
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn evict(server: &TestServer) {
     configure(server, "maxmemory", LIMIT);
 }
 
-fn is_free(client: &Client, name: &str) -> bool {
+pub(crate) fn is_free(client: &Client, name: &str) -> bool {
     client.lock(name).try_acquire().unwrap().inspect(|lease| lease.release().unwrap()).is_some()
 }
 
@@ -264,14 +264,66 @@ fn readers_outlast_evictions_after_a_step_back_of_the_clock() {
 }
 
 #[test]
-fn free_locks_alone_sweep_the_ledger() {
-    let stage = with_policy(TestServer::start_with_clock(), "volatile-lru");
+fn del_frees_only_the_lock_of_a_drop_in_and_only_if_nothing_was_evicted() {
+    let stage = volatile();
     let client = connect(&stage.url());
-    several::numbered(&client, 1200).acquire().unwrap().iter().for_each(Lease::abandon);
-    stage.server.set_clock(DAY_MS);
-    eventually("the ledger is empty", || {
-        is_free(&client, "other") && !stage.query::<bool>("EXISTS fl:c:held:fl:w")
-    });
+    let is_freed_by_del = |name: &str, drop_in, slots| {
+        let lock =
+            client.lock(name).settings(&LockSettings { drop_in, slots, ..LockSettings::default() });
+        (0..slots.unwrap_or(1)).for_each(|_| take(lock.clone()).abandon());
+        assert!(stage.query::<bool>(&format!("DEL {name}")));
+        client.inspect(name).unwrap().holder.is_none() && lock.try_acquire().unwrap().is_some()
+    };
+    assert!(is_freed_by_del("mutex", true, None) && is_freed_by_del("semaphore", true, Some(2)));
+    assert!(!is_freed_by_del("own", false, None));
+    evict(&stage.server);
+    assert!(!is_freed_by_del("later", true, None));
+}
+
+#[test]
+fn a_timeout_names_the_command_that_frees_a_rebuilt_lock() {
+    let stage = volatile();
+    let client = connect(&stage.url());
+    let reader = client.lock("book").shared(true);
+    let _leases = [client.lock("a"), client.lock("intact"), reader.clone(), reader].map(take);
+    stage.query::<()>("DEL a book");
+    for (name, is_rebuilt) in [("a", true), ("book", true), ("intact", false)] {
+        eventually("the timeout names the holder, and the command if needed", || {
+            let error = client.lock(name).acquire_timeout(Duration::from_millis(200)).unwrap_err();
+            let text = error.to_string();
+            text.contains("held by") && text.contains("`fencelock release`") == is_rebuilt
+        });
+    }
+}
+
+on_both_clients!(connect_fails_on_a_server_that_cannot_keep_a_lock);
+fn connect_fails_on_a_server_that_cannot_keep_a_lock(kind: Kind) {
+    let stage = with_policy(TestServer::start(), "allkeys-lru");
+    let error = kind.connect(&stage.url()).err().unwrap();
+    assert_eq!(error.kind(), ErrorKind::Unsupported);
+    assert!(error.to_string().contains("maxmemory-policy is allkeys-lru"), "{error}");
+    assert!(kind.connect_with(&stage.url(), patient().observer()).is_ok());
+}
+
+#[test]
+fn connect_fails_on_redis_6_0_also_without_info() {
+    const HELLO: &str = "return {'server', 'redis', 'version', '6.0.16', 'mode', 'standalone'}";
+    for info in ["return 'redis_version:6.0.16'", "return redis.error_reply('NOPERM no info')"] {
+        let stage = Stage::new();
+        let port = proxy::start(vec![stage.server.port()], move |words| {
+            if words.len() > 1 && words[0] == b"HELLO" {
+                return Action::Refuse("NOPROTO this proxy has no RESP3");
+            }
+            if matches!(&*words[0], b"HELLO" | b"INFO") {
+                let reply = if words[0] == b"HELLO" { HELLO } else { info };
+                *words = ["EVAL", reply, "0"].map(Vec::from).into();
+            }
+            Action::Pass(0)
+        });
+        let error = Client::connect_with(&format!("redis://127.0.0.1:{port}"), patient());
+        let error = error.unwrap_err();
+        assert!(error.to_string().contains("use Redis 6.2 or later"), "{error}");
+    }
 }
 
 #[cfg(feature = "redis")]
@@ -304,7 +356,7 @@ fn a_server_that_does_not_evict_gets_no_guard() {
 on_both_clients!(a_server_that_evicts_any_key_grants_no_lock_until_it_is_repaired);
 fn a_server_that_evicts_any_key_grants_no_lock_until_it_is_repaired(kind: Kind) {
     let stage = with_policy(TestServer::start(), "allkeys-lru");
-    let (client, plain) = (kind.connect(&stage.url()).unwrap(), LockSettings::default());
+    let (client, plain) = (kind.lazy(&stage.url(), patient()).unwrap(), LockSettings::default());
     let fixed = LockSettings { expiry: Some(Expiry::After(LONG_TTL)), ..plain.clone() };
     let drop_in = LockSettings { drop_in: true, ..fixed.clone() };
     // Several rounds also reach the connection of the calling thread.
@@ -382,6 +434,32 @@ mod ci {
         let cluster = TestCluster::start(2, 0);
         cluster.servers().iter().for_each(|server| set_policy(server, "volatile-lru"));
         cluster
+    }
+
+    #[test]
+    fn connect_fails_on_a_cluster_that_cannot_keep_a_lock() {
+        let cluster = TestCluster::start(2, 0);
+        cluster.servers().iter().for_each(|server| set_policy(server, "allkeys-lru"));
+        for url in [cluster.url(), cluster.whole_url()] {
+            let error = Client::connect_with(&url, patient()).unwrap_err();
+            assert!(error.to_string().contains("maxmemory-policy is allkeys-lru"), "{error}");
+        }
+    }
+
+    // The client asks every 30 s, and this lease is not renewed before.
+    #[test]
+    fn a_holder_notices_a_new_policy_by_itself() {
+        let stage = Stage::new();
+        let client = connect(&stage.url());
+        let lease = client.lock("a").ttl(Duration::from_secs(3600)).acquire().unwrap();
+        set_policy(&stage.server, "volatile-lru");
+        let limit = std::time::Instant::now() + Duration::from_secs(60);
+        while !stage.query::<bool>("EXISTS {a}:fl:h") {
+            assert!(std::time::Instant::now() < limit, "the lease has got no guard");
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        evict(&stage.server);
+        assert!(!is_free(&connect(&stage.url()), lease.name()));
     }
 
     #[test]

@@ -91,7 +91,8 @@ fn servers_that_can_grant_a_lock_twice_are_named_in_a_warning() {
                 Action::Pass(0)
             });
             log.0.lock().unwrap().clear();
-            let _client = kind.connect(&format!("redis://127.0.0.1:{port}")).unwrap();
+            let error = kind.connect(&format!("redis://127.0.0.1:{port}")).err().unwrap();
+            assert!(error.to_string().contains(warning), "{error}");
             eventually(&format!("{kind:?} warns of {warning}"), || {
                 String::from_utf8_lossy(&log.0.lock().unwrap()).contains(warning)
             });

@@ -9,6 +9,7 @@ use fencelock::{Error, ErrorKind, LockSettings, LossReason};
 use fencelock_testserver::{TestCluster, TestGroup, TestServer};
 
 use crate::common::{HANG_LIMIT, LONG_TTL, Stage, eventually, has_own_engine, patient};
+use crate::default_pause::MEMO;
 use crate::other_servers::Log;
 use crate::proxy::{self, Action};
 
@@ -24,10 +25,10 @@ fn connect(url: &str) -> Client {
 fn connect_after_pause(url: &str, server: &TestServer) -> Client {
     connect(url).inspect("a").unwrap();
     let mut connection = server.connection();
-    let memos: Vec<String> = redis::Cmd::keys("*history:fl:w").query(&mut connection).unwrap();
+    let memos: Vec<String> = redis::Cmd::keys("*pause:fl:w").query(&mut connection).unwrap();
     let memo: String = redis::Cmd::get(&memos[0]).query(&mut connection).unwrap();
     let (id, _) = memo.split_once(' ').unwrap();
-    redis::Cmd::set(&memos[0], format!("{id} 0")).exec(&mut connection).unwrap();
+    redis::Cmd::set(&memos[0], format!("{id} 1 0 0")).exec(&mut connection).unwrap();
     connect(url)
 }
 
@@ -187,6 +188,22 @@ fn a_forced_lease_is_not_restored() {
     stage.query::<()>("SAVE");
     stage.server.restart();
     eventually("the lease is lost", || lease.loss() == Some(LossReason::Refused));
+}
+
+// Clients of the last release leave such a memo after their default pause.
+#[test]
+fn a_shorter_pause_of_another_client_does_not_end_this_one() {
+    let stage = Stage::new();
+    stage.query::<()>("SCRIPT FLUSH");
+    take(Client::connect_with(&stage.url(), patient()).unwrap().lock("a")).release().unwrap();
+    assert!(names_pause(&connect(&stage.url()).lock("a").try_acquire().unwrap_err()));
+    let memo: String = stage.query(&format!("GET {MEMO}"));
+    let (id, _) = memo.split_once(' ').unwrap();
+    redis::Cmd::set(MEMO, format!("{id} 0 0 0")).exec(&mut stage.server.connection()).unwrap();
+    assert!(names_pause(&connect(&stage.url()).lock("a").try_acquire().unwrap_err()));
+    // Nor does the longer pause delay a client without the option.
+    let default = Client::connect_with(&stage.url(), patient()).unwrap();
+    assert!(default.lock("a").try_acquire().unwrap().is_some());
 }
 
 #[test]

@@ -28,7 +28,8 @@ import { checkMs, checkName, checkOptions, checkText, checkUrl, refuseWork, unru
 import { clientFor, clientOf } from "./shared-clients.js";
 
 const DEFAULT_URL = "redis://localhost:6379/0";
-const DEFAULT_TIMEOUT = 8000;
+/** Outlasts the longest default recovery pause of Redis, which is 10 s. */
+const DEFAULT_TIMEOUT = 12_000;
 /** Shorter than the default timeout, so that a wait outlasts the lease of a crashed holder. */
 const DEFAULT_TTL = 4000;
 
@@ -62,7 +63,7 @@ export interface DistributedLockOptions {
     client?: Client | RedisClient | undefined;
     /** How many ms a crashed holder blocks others. Default 4000, which is shorter than the default timeout. */
     ttl?: number | undefined;
-    /** The longest wait of `acquire` in ms; 0 makes one attempt. Default 8000. */
+    /** The longest wait of `acquire` in ms; 0 makes one attempt. Default 12000. */
     timeout?: number | undefined;
     /** A description of the holder that `inspect` and `fencelock show` report, at most 128 bytes. Default: host and process id. */
     label?: string | undefined;
@@ -87,7 +88,7 @@ const HINTS = { acquireTimeout: "give timeout for how many ms to wait", lockTime
 
 /**
  * A lock for all processes and hosts that use its name. It needs no client, which suits a script. In a service, prefer
- * {@link Client.lock}, which has all options, and other defaults: a TTL of 10 s instead of 4 s, and no limit on a wait instead of 8 s.
+ * {@link Client.lock}, which has all options, and other defaults: a TTL of 10 s instead of 4 s, and no limit on a wait instead of 12 s.
  *
  * `acquire()` holds the lock until `release()`, and renews the lease in the background. It rejects if the lock is still taken at the
  * timeout. Create a new object for each request or job: Node can't always identify the caller of `release()`, so parallel requests
@@ -182,7 +183,7 @@ export class DistributedLock {
      * Acquires the lock, and holds it until `release()`.
      *
      * @returns True, once the lock is held.
-     * @throws {AcquireTimeoutError} The timeout (8 s by default) passed while another client held the lock.
+     * @throws {AcquireTimeoutError} The timeout (12 s by default) passed while another client held the lock.
      * @throws {AcquireCancelledError} The call was not awaited, and `release()` was called meanwhile.
      * @throws {UnavailableError} The server can't be reached.
      * @throws The errors of `Lock.acquire`.

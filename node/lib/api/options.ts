@@ -26,7 +26,7 @@ export interface ConnectOptions {
     recoveryPause?: number | undefined;
     /**
      * Whether to take locks on a Redis that reports that it can't keep them, such as one with the eviction policy `allkeys-lru`.
-     * Two clients can then hold one lock. Default false: each acquire on such a server fails with `UnsupportedError`.
+     * Two clients can then hold one lock. Default false: `connect` and each acquire fail with `UnsupportedError`.
      */
     dangerAcceptUnsafeServer?: boolean | undefined;
     /**
@@ -116,7 +116,10 @@ export interface LockOptions {
 
 /** How to wait for a lock. */
 export interface AcquireOptions {
-    /** The longest wait in ms; 0 makes one attempt. By default, only an outage of the server ends the wait, after 30 s. */
+    /**
+     * The longest wait in ms; 0 makes one attempt. By default, only an outage of the server ends the wait, after 30 s.
+     * A recovery pause of Redis can add up to 1.2 s, once.
+     */
     timeout?: number | undefined;
     /** A signal that cancels the wait. The promise rejects with the signal's reason, and the call leaves the queue. */
     signal?: AbortSignal | undefined;

@@ -172,7 +172,8 @@ class DistributedLock:
         ttl: How many seconds a crashed holder blocks others. Default 4. That is less than
             `blocking_timeout`, so a killed program can restart at once.
         blocking_timeout: The longest wait of `acquire` in seconds; 0 makes one attempt. With None,
-            only an outage of the server ends the wait, after 30 s. Default 8.
+            only an outage of the server ends the wait, after 30 s. Default 12, which outlasts the
+            longest default recovery pause of Redis.
         client: The client to use instead of a URL: one of fencelock, redis-py or valkey-py.
         thread_local: Whether only the thread that acquired can release. Default True.
         group: The group under which the lock's metrics are reported, as in `Client.lock`.
@@ -206,7 +207,7 @@ class DistributedLock:
         url: str | RedisClient | None = None,
         *,
         ttl: Duration = DEFAULT_TTL,
-        blocking_timeout: Duration | None = 8,
+        blocking_timeout: Duration | None = 12,
         client: Client | RedisClient | None = None,
         thread_local: bool = True,
         group: str = DEFAULT_GROUP,

@@ -81,7 +81,8 @@ def connect(
             Default: about 1 s, which limits no TTL.
         danger_accept_unsafe_server: Whether to take locks on a Redis that reports that it can't
             keep them, such as one with the eviction policy `allkeys-lru`. Two clients can then hold
-            one lock. Default False: each acquire on such a server raises `UnsupportedError`.
+            one lock. Default False: `connect` raises `UnsupportedError` for such a server, and so
+            does each acquire of a lazy client.
         tls_ca: The CA certificates to trust instead of the system's: a file's path, or PEM as
             bytes. TLS options need a `rediss://`, `postgres://`, `kubernetes://` or
             `zookeeper+tls://` URL, and are refused with others. The URL can also have each of them,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fencelock::blocking::Client;
-use fencelock::{Eviction, eviction, hazard};
+use fencelock::{Eviction, eviction, eviction_remedy, hazard};
 
 use super::{Finding, Info, Level, error_finding, ok_finding, warning};
 use crate::duration::format_setting;
@@ -100,6 +100,7 @@ pub(super) fn check_server(server: &str, info: &Info<'_>, pause: Pause) -> Vec<F
             "if you use many names, set a shorter time in the URL: ?fence_retention=1h",
         ));
     }
+    findings.extend(check_writes(info));
     findings.push(check_eviction(info));
     findings.extend(check_restart(info, pause));
     match info.get("connected_slaves").and_then(|count| count.parse::<u32>().ok()) {
@@ -110,6 +111,20 @@ pub(super) fn check_server(server: &str, info: &Info<'_>, pause: Pause) -> Vec<F
         ))),
     }
     findings
+}
+
+/// Reports a server that has refused a write. Its memory in use proves nothing, as a cache is always at
+/// its limit.
+fn check_writes(info: &Info<'_>) -> Option<Finding> {
+    let code = info.get("refused_write")?;
+    let (why, remedy) = match code {
+        "OOM" => ("its memory is full", "raise maxmemory, or delete keys"),
+        "NOREPLICAS" => ("it has too few replicas", "repair them, or lower min-replicas-to-write"),
+        "MISCONF" => ("it can't write to its disk", "see the server's log"),
+        "READONLY" => ("it is a replica", "name the primary or the Sentinels in the URL"),
+        _ => return None,
+    };
+    Some(error_finding(format!("the server grants no lock, as {why} ({code})"), remedy))
 }
 
 /// Checks whether locks outlast a full memory.
@@ -125,8 +140,12 @@ fn check_eviction(info: &Info<'_>) -> Finding {
                 "the server evicts any key when its memory is full ({policy}), so two clients \
                  could hold one lock; by default, clients refuse to acquire there"
             ),
-            &(config_remedy(info, "maxmemory-policy", "noeviction")
-                + "\nor choose a volatile-* policy, or use another Redis for locks"),
+            &if policy.starts_with("allkeys-") {
+                config_remedy(info, "maxmemory-policy", "noeviction")
+                    + "\nor choose a volatile-* policy, or use another Redis for locks"
+            } else {
+                eviction_remedy(policy).to_owned()
+            },
         ),
         Eviction::Untold => warning(
             "the server does not report its eviction policy: if that is allkeys-*, two clients can \

@@ -29,6 +29,9 @@ var (
 	// PollInterval returns the fencelock.LockOption for the least time between a waiter's polls. A waiter polls because
 	// another library's release notifies nobody.
 	PollInterval func(interval time.Duration) any
+	// AttemptTimeout returns the fencelock.LockOption for how long the server may take for a single attempt. Unlike a
+	// context's deadline, it does not count a short recovery pause.
+	AttemptTimeout func(timeout time.Duration) any
 	// OfDropIn returns the fencelock.LockOption for a drop-in's lock. As in the replaced library, such a lock is granted
 	// even on a Redis that may evict it.
 	OfDropIn func() any

@@ -18,8 +18,8 @@ module Fencelock
   #   leases: 1 to 3600, or 0 for no pause. No TTL may be longer. It must agree with the URL's `recovery_pause`, and
   #   other stores accept only 0. Default: about 1 s, which limits no TTL.
   # - `danger_accept_unsafe_server`: whether to take locks on a Redis that reports that it can't keep them, such as one
-  #   with the eviction policy `allkeys-lru`. Two clients can then hold one lock. Default false: each acquire on such a
-  #   server raises {UnsupportedError}.
+  #   with the eviction policy `allkeys-lru`. Two clients can then hold one lock. Default false: `connect` and each
+  #   acquire raise {UnsupportedError}.
   # - `lazy`: whether to connect at the first use of a lock. Default false.
   # - `credentials`: a proc that returns `[user, password]` for Redis or PostgreSQL; a nil user is the URL's. It runs on
   #   a thread of its own before new connections are opened. If it raises, its last result is used. On Kubernetes,

@@ -104,7 +104,8 @@ module Fencelock
     # Acquires the lock, runs the block with the {Lease}, and always releases the lock. Returns the block's result.
     #
     # `timeout` is the longest wait in the queue, in seconds. Nil sets no limit, and 0 makes one attempt. Timeout,
-    # Thread#raise and Thread#kill end the wait, and leave the queue.
+    # Thread#raise and Thread#kill end the wait, and leave the queue. A recovery pause of Redis can add up to 1.2 s to
+    # the timeout, once.
     #
     # Inside a transaction of Active Record, the lock stays held until that transaction ends, and nil is a timeout of
     # 20 s. The same transaction gets the same lease again at once, or a {WouldDeadlockError} if that lease can't serve

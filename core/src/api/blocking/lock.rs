@@ -126,6 +126,7 @@ impl Lock {
     }
 
     /// Acquires the lock, and waits in the queue for this time at most; zero makes one attempt.
+    /// A recovery pause of Redis can add up to 1.2 s, once.
     ///
     /// # Errors
     ///

@@ -3,10 +3,11 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::{Machine, ReplyTo, Request, Response};
 use crate::base::clock::Moment;
-use crate::base::error::Result;
+use crate::base::error::{ErrorKind, Result};
 use crate::base::ids::LeaseId;
 use crate::base::recovery_pause::RETURN_INTERVAL;
 use crate::base::token::Token;
@@ -15,6 +16,10 @@ use crate::protocol::Claim;
 
 /// For how many jobs a marker is kept. Beyond that, the job that has finished first is forgotten.
 const MAX_JOBS: usize = 1000;
+/// The longest delay between two tries in an outage, which still lets the client return within a pause.
+const MAX_OUTAGE_DELAY: Duration = Duration::from_millis(500);
+/// The longest delay while the server refuses the client's login.
+const MAX_DENIED_DELAY: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 #[cfg_attr(feature = "model", derive(Clone, PartialEq, Eq, Hash))]
@@ -23,6 +28,8 @@ pub(super) struct KeptMarkers {
     all: VecDeque<KeptMarker>,
     /// When the suspect markers are sent to their server.
     pub(super) due: Moment,
+    /// Since when the tries have failed, and the earliest time for the next one.
+    backoff: Option<(Moment, Moment)>,
 }
 
 #[derive(Debug)]
@@ -35,7 +42,7 @@ struct KeptMarker {
 
 impl Default for KeptMarkers {
     fn default() -> Self {
-        Self { all: VecDeque::new(), due: Moment::NEVER }
+        Self { all: VecDeque::new(), due: Moment::NEVER, backoff: None }
     }
 }
 
@@ -60,6 +67,8 @@ impl KeptMarkers {
 
     /// Has the markers that match `is_affected` confirmed at `at`, as their server may have lost them.
     pub(super) fn suspect(&mut self, is_affected: impl Fn(&str) -> bool, at: Moment) {
+        // A server that ends each connection with its refusal would otherwise be asked at once.
+        let at = self.backoff.map_or(at, |(_, earliest)| at.max(earliest));
         for marker in self.all.iter_mut().filter(|marker| is_affected(&marker.claim.name)) {
             marker.is_suspect = true;
             self.due = self.due.min(at);
@@ -98,17 +107,33 @@ impl Machine {
         // A renewal reports its errors for each claim.
         let Ok(Response::Extended(each)) = response else { return };
         let mut failed = rustc_hash::FxHashSet::default();
+        let mut max_delay = MAX_OUTAGE_DELAY;
         for (claim, result) in &each {
             match result {
                 Ok(None) => self.kept_markers.forget(claim.token),
-                Err(error) if error.is_retryable() => _ = failed.insert(&*claim.name),
+                Err(error) if error.is_retryable() => {
+                    failed.insert(&*claim.name);
+                    if error.kind() == ErrorKind::Denied {
+                        max_delay = MAX_DENIED_DELAY;
+                    }
+                }
                 // After a permanent error, the marker is kept for the next connection.
                 Ok(Some(_)) | Err(_) => {}
             }
         }
-        if !failed.is_empty() {
-            self.kept_markers.suspect(|name| failed.contains(name), self.now + RETURN_INTERVAL);
+        let (markers, now) = (&mut self.kept_markers, self.now);
+        if failed.is_empty() {
+            // The response comes in parts, of which an earlier one may have failed.
+            markers.backoff.take_if(|_| markers.due == Moment::NEVER);
+            return;
         }
+        let since = markers.backoff.map_or(now, |(since, _)| since);
+        let at = now + (now.since(since) / 8).clamp(RETURN_INTERVAL, max_delay);
+        markers.backoff = Some((since, at));
+        if markers.due < at {
+            markers.due = at;
+        }
+        markers.suspect(|name| failed.contains(name), at);
     }
 }
 

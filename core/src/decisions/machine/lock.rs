@@ -67,10 +67,11 @@ impl Lock {
 
     /// Builds a claim on this lock with the given token. `default_label` replaces an empty label.
     pub(super) fn claim(&self, token: Token, default_label: &Arc<str>) -> Claim {
-        let (options, token) = (&self.options, token.wanting(self.options.mode()));
+        let options = &self.options;
+        let token = token.wanting(options.mode()).marked_if(options.drop_in);
         let label = if options.label.is_empty() { default_label } else { &options.label };
         let mut claim = Claim::new(self.name.clone(), token, options.ttl_ms(), label.clone());
-        claim.accepts_unsafe_server = options.drop_in;
+        claim.is_of_drop_in = options.drop_in;
         if let Some(text) = &options.adopt {
             // The text was validated with the options.
             claim.adopts = Detached::parse(text.as_bytes()).ok().map(|text| Arc::new(text.lease));

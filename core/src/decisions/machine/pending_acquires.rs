@@ -92,6 +92,8 @@ pub(super) struct PendingAcquire {
     pub(super) marker_retries: Option<MarkerRetries>,
     /// Set while the acquire waits in the queue for its current lock.
     pub(super) wait: Unhashed<Option<Wait>>,
+    /// The time limit with one short recovery pause added; `None` until the acquire meets a pause.
+    pub(super) limit_with_pause: Option<Moment>,
 }
 
 /// The progress of an acquire with its current lock.
@@ -141,6 +143,7 @@ impl PendingAcquire {
             cancelled_token: None,
             marker_retries: None,
             wait: Unhashed(None),
+            limit_with_pause: None,
         }
     }
 
@@ -231,6 +234,7 @@ impl Machine {
             self.release_offers(&mut acquire);
             return self.report_outcome(caller, &acquire, Err(error.at(&acquire.lock.name)));
         }
+        self.note_expiry(&acquire.lock.options);
         let lingers = (acquire.lock.count() == 1 && self.lingering.may_apply_to(&acquire.lock))
             .then(|| acquire.lock.clone());
         // A resumed acquire has used a part of its time, as has one with locks of several clients.

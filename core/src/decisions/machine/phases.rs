@@ -149,6 +149,10 @@ impl Machine {
             }
             (_, limit) => limit,
         };
+        let wait_limit = match (wait_limit, lock.options.attempt_timeout) {
+            (WaitLimit::Once(within), Some(timeout)) => WaitLimit::Once(within.min(timeout)),
+            (wait_limit, _) => wait_limit,
+        };
         let claim = self.claim_at(caller, &lock, acquire.taken.len());
         self.begin_claim(caller, &lock, claim, wait_limit, since);
     }

@@ -68,6 +68,8 @@ pub struct ConnectionState<T> {
     expected_server: ExpectedServer,
     /// Whether the server has said that it belongs to no cluster.
     is_standalone: bool,
+    /// Whether the reply to `HELLO` has shown that version.
+    pub(super) is_redis_6_0: bool,
     /// Whether the server has accepted a command of the login.
     is_logged_in: bool,
     unusable_reason: Option<UnusableReason>,
@@ -170,6 +172,7 @@ impl<T> ConnectionState<T> {
             unused_password: UnusedPassword::Fails,
             expected_server: ExpectedServer::Single,
             is_standalone: false,
+            is_redis_6_0: false,
             is_logged_in: false,
             unusable_reason: None,
             unusable_cause: None,
@@ -646,6 +649,7 @@ impl<T> ConnectionState<T> {
     fn reject_wrong_server(&mut self, reply: &Reply) -> bool {
         let info = ServerInfo::read(reply);
         self.is_standalone |= info.mode == Some("standalone");
+        self.is_redis_6_0 |= info.is_redis_6_0();
         let why = if info.mode == Some("sentinel") {
             self.unusable_reason = Some(UnusableReason::Sentinel);
             Some(Error::unavailable("the server is a Sentinel, which has no locks"))
@@ -711,10 +715,11 @@ impl<T> ConnectionState<T> {
     }
 
     /// Returns when to check whether the server is silent. That applies only if it has served before
-    /// and the oldest request that is still wanted may be retried, which leaves time for that retry.
+    /// and the oldest script call that is still wanted may be retried, which leaves time for that retry.
     pub fn next_silence_check(&self) -> Moment {
         let mut kinds = self.outstanding.iter().map(|request| &request.kind);
-        match kinds.find(|kind| !kind.serves_bundles() && !matches!(kind, Kind::Abandoned)) {
+        let is_skipped = |kind: &Kind<T>| matches!(kind, Kind::Abandoned | Kind::Command(_));
+        match kinds.find(|kind| !kind.serves_bundles() && !is_skipped(kind)) {
             Some(Kind::Script(call, _)) if !call.once => self.silence.next_check(),
             _ => Moment::NEVER,
         }

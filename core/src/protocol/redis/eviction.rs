@@ -1,5 +1,7 @@
 //! Recognises the servers that can't keep a lock: those that evict any key when their memory is full,
-//! those to which other regions write, and those whose scripts are not atomic.
+//! those to which other regions write, those whose scripts are not atomic, and those that are too old.
+
+use crate::base::error::{Error, ErrorKind};
 
 /// Whether a server evicts keys when its memory is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,13 +16,16 @@ pub enum Eviction<'a> {
     Untold,
 }
 
+/// The value of a field in a server's `INFO`.
+fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+    let mut values = info.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    values.next().map(str::trim).filter(|value| !value.is_empty())
+}
+
 /// Reads from a server's `INFO` whether it evicts keys. CONFIG would say so, too, but is
 /// forbidden in many places.
 pub fn eviction(info: &str) -> Eviction<'_> {
-    let value = |name: &str| {
-        let mut values = info.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        values.next().map(str::trim).filter(|value| !value.is_empty())
-    };
+    let value = |name| field(info, name);
     match (value("maxmemory"), value("maxmemory_policy")) {
         (_, Some("noeviction")) | (Some("0"), Some(_)) => Eviction::Never,
         (_, Some(policy)) if policy.starts_with("volatile-") => Eviction::Volatile(policy),
@@ -28,6 +33,18 @@ pub fn eviction(info: &str) -> Eviction<'_> {
         // Kvrocks keeps its keys on disk.
         (_, None) if value("kvrocks_version").is_some() => Eviction::Never,
         (_, None) => Eviction::Untold,
+    }
+}
+
+/// What to do about a server that evicts any key by this policy. Some servers have a switch in place
+/// of `maxmemory-policy`.
+pub fn eviction_remedy(policy: &str) -> &'static str {
+    match policy {
+        _ if policy.starts_with("optimistic-") => "turn eviction off in Upstash's console",
+        "eviction" => "start Dragonfly without cache_mode",
+        _ => {
+            "set maxmemory-policy to noeviction or volatile-lru, on a hosted server in its provider's console"
+        }
     }
 }
 
@@ -62,10 +79,22 @@ const HAZARDS: [Hazard; 3] = [
     },
 ];
 
+const TOO_OLD: Hazard = Hazard {
+    sign: "redis_version",
+    what: "older than Redis 6.2: read locks and semaphores fail, and leases can't outlast eviction",
+    remedy: "use Redis 6.2 or later, or Valkey; on Azure, that is Azure Managed Redis",
+};
+
 /// Why a server can grant one lock to two clients, if its `INFO` shows a reason other than
 /// eviction.
 pub fn hazard(info: &str) -> Option<Hazard> {
-    HAZARDS.into_iter().find(|hazard| info.lines().any(|line| line.starts_with(hazard.sign)))
+    // Kvrocks has all that locks need, but reports 4.0.0.
+    let version = field(info, TOO_OLD.sign).filter(|_| field(info, "kvrocks_version").is_none());
+    let mut numbers = version.unwrap_or_default().split('.').map(|part| part.parse::<u32>().ok());
+    let is_old =
+        numbers.next().flatten().zip(numbers.next().flatten()).is_some_and(|it| it < (6, 2));
+    let is_shown = |hazard: &Hazard| info.lines().any(|line| line.starts_with(hazard.sign));
+    HAZARDS.into_iter().find(is_shown).or(is_old.then_some(TOO_OLD))
 }
 
 /// Whether a server can keep a lock, by its `INFO`.
@@ -84,8 +113,10 @@ pub(crate) enum Safety {
 }
 
 impl Safety {
-    pub(crate) fn of(info: &str) -> Self {
-        if let Some(Hazard { what, remedy, .. }) = hazard(info) {
+    /// `is_redis_6_0` is from `HELLO`, which a user without `INFO` may run.
+    pub(crate) fn of(info: &str, is_redis_6_0: bool) -> Self {
+        if let Some(Hazard { what, remedy, .. }) = hazard(info).or(is_redis_6_0.then_some(TOO_OLD))
+        {
             return Self::Unsafe { what: format!("is {what}"), remedy };
         }
         match eviction(info) {
@@ -97,9 +128,17 @@ impl Safety {
                     "evicts keys when its memory is full, also locks (maxmemory-policy is \
                      {policy}), so two clients can hold one lock"
                 ),
-                remedy: "set maxmemory-policy to noeviction or volatile-lru",
+                remedy: eviction_remedy(policy),
             },
         }
+    }
+
+    /// The error for the server with this name, if it can't keep a lock.
+    pub(crate) fn refusal(&self, server: &str) -> Option<Error> {
+        let Self::Unsafe { what, remedy } = self else { return None };
+        let advice = "only if you accept two holders, give the URL or the client \
+            danger_accept_unsafe_server=true";
+        Some(Error::new(ErrorKind::Unsupported, format!("{server} {what}; {remedy}"), advice))
     }
 }
 
@@ -131,6 +170,28 @@ mod tests {
     fn an_active_active_database_is_a_hazard() {
         assert!(hazard("# CRDT Context\r\ncrdt_config_version:1\r\n").is_some());
         assert_eq!(hazard("redis_version:7.4.0\r\nrole:master\r\n"), None);
+    }
+
+    #[test]
+    fn a_server_before_redis_6_2_is_a_hazard() {
+        let is_refused = |version| hazard(&format!("redis_version:{version}\r\n")).is_some();
+        assert_eq!(
+            ["5.0.14", "6.0.16", "6.2.0", "7.0.15", "10.0.1", "?"].map(is_refused),
+            [true, true, false, false, false, false]
+        );
+        assert!(!is_refused("4.0.0\r\nkvrocks_version:2.14.0"));
+    }
+
+    #[test]
+    fn the_remedy_fits_a_server_without_maxmemory_policy() {
+        let refusal = |policy| {
+            Safety::of(&format!("maxmemory_policy:{policy}"), false)
+                .refusal("it")
+                .unwrap()
+                .to_string()
+        };
+        assert!(refusal("optimistic-volatile").contains("turn eviction off"));
+        assert!(refusal("eviction").contains("without cache_mode"));
     }
 
     #[test]

@@ -10,8 +10,10 @@ use crate::protocol::{Holder, Inspection, unparsable_reply};
 pub(crate) fn read_inspect(name: &str, reply: &Reply) -> Result<Inspection> {
     let read = || {
         let (waiters, holders) = reply.list()?.split_first()?;
-        let holders = holders.iter().map(read_holder).collect::<Option<_>>()?;
-        Some(Inspection::new(name.to_owned(), holders, waiters.unsigned()?))
+        let unmarked = holders.strip_suffix(&[Reply::Int(1)]);
+        let holders = unmarked.unwrap_or(holders).iter().map(read_holder).collect::<Option<_>>()?;
+        let inspection = Inspection::new(name.to_owned(), holders, waiters.unsigned()?);
+        Some(Inspection { is_rebuilt: unmarked.is_some(), ..inspection })
     };
     read().ok_or_else(|| unparsable_reply("inspect"))
 }

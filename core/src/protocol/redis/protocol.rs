@@ -277,7 +277,7 @@ impl CommandBuilder {
     /// Whether an attempt for this claim must not be sent, as the server can't keep a lock. A done
     /// marker is still written, since its job has run.
     pub(super) fn refuses(&self, claim: &Claim) -> bool {
-        self.is_unsafe && !claim.accepts_unsafe_server && !claim.is_marker
+        self.is_unsafe && !claim.is_of_drop_in && !claim.is_marker
     }
 
     /// Takes the lock, or with `queue` a place in its queue. `mode` is how the engine is notified

@@ -15,6 +15,7 @@ pub(crate) struct ServerInfo<'a> {
     pub(crate) role: Option<&'a str>,
     /// The server's product, such as `redis`.
     pub(crate) server: Option<&'a str>,
+    version: Option<&'a str>,
     /// The version of RESP that the connection speaks from now on.
     pub(crate) protocol: Option<i64>,
 }
@@ -33,7 +34,18 @@ impl<'a> ServerInfo<'a> {
         let text = |name| field(name)?.text();
         let protocol =
             if let Some(&Reply::Int(number)) = field("proto") { Some(number) } else { None };
-        Self { mode: text("mode"), role: text("role"), server: text("server"), protocol }
+        Self {
+            mode: text("mode"),
+            role: text("role"),
+            server: text("server"),
+            version: text("version"),
+            protocol,
+        }
+    }
+
+    /// Whether this reply to `HELLO` is from Redis 6.0, the first version that has the command.
+    pub(crate) fn is_redis_6_0(self) -> bool {
+        self.server == Some("redis") && self.version.is_some_and(|it| it.starts_with("6.0."))
     }
 
     /// Whether this reply to `HELLO 3` shows that requests and messages can't share a connection.

@@ -28,6 +28,8 @@ pub(crate) struct Config {
     pub(crate) client: String,
     pub(super) prefix: String,
     pub(super) connect_timeout: Duration,
+    /// Whether the client only inspects locks.
+    pub(super) is_observer: bool,
     read: ReadFile,
     credentials: Option<Arc<CredentialCache>>,
 }
@@ -59,7 +61,8 @@ impl Config {
     ) -> Self {
         let prefix = options.prefix.clone().unwrap_or_default();
         let credentials = options.credential_cache.clone();
-        Self { url, client, prefix, connect_timeout: options.connect_timeout, read, credentials }
+        let &ClientOptions { connect_timeout, is_observer, .. } = options;
+        Self { url, client, prefix, connect_timeout, is_observer, read, credentials }
     }
 
     pub(super) fn has_tls(&self) -> bool {

@@ -18,7 +18,9 @@ use crate::base::url::Host;
 use crate::protocol::redis::command::Command;
 use crate::protocol::redis::connection::broken;
 use crate::protocol::redis::errors;
+use crate::protocol::redis::eviction::Safety;
 use crate::protocol::redis::resp::{Decoder, Received, Reply};
+use crate::protocol::redis::scripts::PauseCopy;
 use crate::protocol::redis::sentinel::{self, FAIL_OVER_CHANNELS, Primary};
 use crate::protocol::redis::server_info::{Kind, Name, ServerInfo};
 use crate::protocol::redis::{scripts, slots};
@@ -84,12 +86,14 @@ enum Awaiting {
     Subscription(usize),
     /// No command: the connection waits for fail-over announcements.
     Messages,
-    /// `HELLO`, which is sent together with the next two.
+    /// `HELLO`, which is sent together with the next three.
     Role,
-    /// The default pause's script, which a primary lacks until its first pause is over.
+    /// The pause's script, which a primary lacks until its first pause is over.
     PauseScript {
         is_primary: bool,
     },
+    /// `INFO`, which shows whether the node can keep a lock.
+    Policy,
     Slots,
 }
 
@@ -122,9 +126,10 @@ struct RunningQuery {
     unsent: Vec<u8>,
     /// The primary from `SENTINEL MASTERS`, kept until the Sentinel has confirmed its address.
     primary: Option<Primary>,
-    /// Whether a query of the slots also asks if the node has had its first pause.
-    asks_for_pause: bool,
+    /// Whether a query of the slots also asks if the node has had its first pause, and can keep a lock.
+    examines_node: bool,
     is_new_primary: bool,
+    safety: Option<Safety>,
 }
 
 /// The queries in progress, by connection id.
@@ -141,6 +146,8 @@ pub(super) struct Discovery {
     has_found_slots: bool,
     /// Whether the first slot map came from a primary whose first recovery pause is still to come.
     pub(super) has_found_new_primary: bool,
+    /// Whether the node that gave the first slot map can keep a lock.
+    pub(super) safety: Option<Safety>,
 }
 
 /// What a query does next after a reply.
@@ -163,6 +170,7 @@ impl Discovery {
             group,
             has_found_slots: false,
             has_found_new_primary: false,
+            safety: None,
         }
     }
 
@@ -189,7 +197,14 @@ impl Discovery {
         } else {
             Name(&host).to_string()
         };
-        let dial = Dial { to: Address::Host(host.clone()), name, tls, deadline, skip: 0 };
+        let dial = Dial {
+            to: Address::Host(host.clone()),
+            name,
+            tls,
+            deadline,
+            skip: 0,
+            probes_often: false,
+        };
         self.events.push_back(DiscoveryEvent::Connect(self.last, dial));
         let running = RunningQuery {
             query,
@@ -203,8 +218,8 @@ impl Discovery {
             decoder: Decoder::default(),
             unsent: Vec::new(),
             primary: None,
-            asks_for_pause: !self.has_found_slots
-                && self.config.url.recovery_pause == RecoveryPause::Short,
+            examines_node: !self.has_found_slots && !self.config.is_observer,
+            safety: None,
             is_new_primary: false,
         };
         self.all.insert(self.last, running);
@@ -255,7 +270,9 @@ impl Discovery {
                 command.write(&mut running.unsent);
                 if awaiting == Awaiting::Role {
                     let mut script = Command::new("EVALSHA");
-                    script.arg(&scripts::pause(false).sha1).arg("0").write(&mut running.unsent);
+                    script.arg(&scripts::pause(PauseCopy::Served).sha1).arg("0");
+                    script.write(&mut running.unsent);
+                    Command::new("INFO").write(&mut running.unsent);
                     Command::new("CLUSTER").arg("SLOTS").write(&mut running.unsent);
                 }
                 return;
@@ -273,7 +290,9 @@ impl Discovery {
                 if running.query == Query::Slots
                     && !std::mem::replace(&mut self.has_found_slots, true)
                 {
-                    self.has_found_new_primary = running.is_new_primary;
+                    self.has_found_new_primary = running.is_new_primary
+                        && self.config.url.recovery_pause == RecoveryPause::Short;
+                    self.safety = running.safety.take();
                 }
                 Ok(result)
             }
@@ -396,7 +415,7 @@ impl RunningQuery {
             Query::Kind => (Awaiting::Hello, &["HELLO"]),
             Query::Primary | Query::NewPrimary => (Awaiting::Masters, &["SENTINEL", "MASTERS"]),
             Query::Switches => (Awaiting::Subscription(0), &["SUBSCRIBE", FAIL_OVER_CHANNELS[0]]),
-            Query::Slots if self.asks_for_pause => (Awaiting::Role, &["HELLO"]),
+            Query::Slots if self.examines_node => (Awaiting::Role, &["HELLO"]),
             Query::Slots => (Awaiting::Slots, &["CLUSTER", "SLOTS"]),
         };
         send_words(awaiting, words)
@@ -468,12 +487,20 @@ impl RunningQuery {
                 Ok(NextStep::ReportAndListen(QueryResult::Switch))
             }
             Awaiting::Role => {
-                let is_primary = ServerInfo::read(&reply).role == Some("master");
+                let node = ServerInfo::read(&reply);
+                self.safety = Some(Safety::of("", node.is_redis_6_0()));
+                let is_primary = node.role == Some("master");
                 Ok(NextStep::Await(Awaiting::PauseScript { is_primary }))
             }
             Awaiting::PauseScript { is_primary } => {
                 self.is_new_primary = is_primary
                     && matches!(&reply, Reply::Error(error) if error.is_unknown_script());
+                Ok(NextStep::Await(Awaiting::Policy))
+            }
+            Awaiting::Policy => {
+                if let Some(info) = reply.text() {
+                    self.safety = Some(Safety::of(info, false));
+                }
                 Ok(NextStep::Await(Awaiting::Slots))
             }
             Awaiting::Slots => self.handle_slots(reply, config),

@@ -6,18 +6,20 @@ use std::time::Duration;
 
 use super::servers::{KnownScripts, NameProof, is_same_server, moved, why_broken};
 use super::sets::may_refuse_set;
+use super::sweep::SWEEP_INTERVAL;
 use super::{Operation, RedisProtocol};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::ids::{ListenerId, ServerId};
 use crate::base::log::log;
+use crate::base::unhashed::Unhashed;
 use crate::protocol::lane::{
     Closing, Connected, Lane, LaneEnd, LaneEvent, LaneGroup, LaneReport, LaneSource, Ticket,
 };
 use crate::protocol::redis::connection::{
     self, ConnectionState, Event, Times, Undo, UnusableReason, timed_out,
 };
-use crate::protocol::redis::errors::taken_over;
+use crate::protocol::redis::errors::{is_out_of_memory, taken_over};
 use crate::protocol::redis::protocol::{CommandBuilder, PushMode};
 use crate::protocol::redis::replies::{Exchange, read_attempt, read_release};
 use crate::protocol::redis::resp::Reply;
@@ -44,6 +46,8 @@ pub(crate) struct RedisLane {
     /// Whether the proof of `name_proof.rs` was still open when the lane began.
     needs_name_proof: bool,
     has_reported_unusable: bool,
+    /// When an attempt is reported next, so that the server is swept (`sweep.rs`).
+    next_sweep: Unhashed<Moment>,
     /// The events that `poll_event` has not returned yet.
     events: VecDeque<LaneEvent>,
 }
@@ -73,8 +77,17 @@ impl RedisLane {
                 self.handle_identity(reply);
                 return None;
             }
-            Sent::Attempt { id, claim, queue, .. } if is_redirect => redirect(id, &claim, queue),
+            // The shared connection can make room on a full server.
+            Sent::Attempt { id, claim, queue, .. }
+                if is_redirect || reply.as_ref().is_err_and(is_out_of_memory) =>
+            {
+                redirect(id, &claim, queue)
+            }
             Sent::Attempt { id, claim, queue, sent } => {
+                if self.commands.may_evict && *self.next_sweep <= now {
+                    *self.next_sweep = now + SWEEP_INTERVAL;
+                    self.report(LaneReport::Attempted(claim.name.clone()));
+                }
                 if let Err(error) = &reply
                     && claim.further_claims.is_some()
                     && may_refuse_set(error)
@@ -306,6 +319,7 @@ impl RedisProtocol {
             has_replicas: self.topology.has_replicas(),
             needs_name_proof: server.name_proof != NameProof::Settled,
             has_reported_unusable: false,
+            next_sweep: Unhashed(now),
             events: VecDeque::new(),
         })
     }
@@ -348,6 +362,7 @@ impl LaneSource for RedisProtocol {
             (LaneReport::Waiting(name), Some(server)) => {
                 self.servers.watch_slot(server, &name, times);
             }
+            (LaneReport::Attempted(name), Some(server)) => self.sweep(server, &name, false, now),
             (LaneReport::OtherServer, Some(server)) => self.servers.follow_move(server, now),
             (LaneReport::Moved, Some(server)) => self.servers.note_moved_slot(server),
             (LaneReport::RefusedSet, Some(server)) => self.servers.stop_sets(server),

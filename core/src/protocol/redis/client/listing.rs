@@ -23,6 +23,7 @@ use crate::protocol::{Address, RequestId, Response, unparsable_reply};
 const SCAN_COUNT: u64 = 1000;
 /// How many locks one `EXISTS` checks. If any of them exists, each is checked separately.
 const EXISTS_BATCH: usize = 100;
+const TEST_WRITE: &str = include_str!("../lua/test_write.lua");
 const NODE_TIMEOUT: &str = "cluster-node-timeout";
 
 /// A `Names` or `Info` request in progress.
@@ -48,6 +49,7 @@ pub(super) enum Step {
     /// This step and the next ones carry the server's report as collected so far.
     NodeTimeout(String),
     Config(String),
+    Write(String),
     Diagnose(String),
 }
 
@@ -179,10 +181,23 @@ impl RedisProtocol {
                 Ok(Some(check_config(server, info + &setting_line(NODE_TIMEOUT, ms))))
             }
             (Step::Config(info), _) => {
+                let entry = self.servers.all.get(&server);
+                let tag = entry.and_then(|it| it.pause.memo_tag.as_deref()).unwrap_or("0");
+                let mut eval = Command::new("EVAL");
+                eval.arg(TEST_WRITE).arg("1");
+                eval.joined_arg(&[&self.servers.config.prefix, "fl:c:{", tag, "}doctor"]);
+                Ok(Some((server, Step::Write(info + &self.advice(server, &reply)), eval)))
+            }
+            (Step::Write(report), _) => {
+                let code = reply.as_ref().ok().and_then(Reply::text).unwrap_or_default();
                 let mut eval = Command::new("EVAL");
                 let key = format!("{}{{fencelock-doctor}}", self.servers.config.prefix);
                 eval.arg(DIAGNOSE).arg("1").arg(key);
-                Ok(Some((server, Step::Diagnose(info + &self.advice(server, &reply)), eval)))
+                Ok(Some((
+                    server,
+                    Step::Diagnose(format!("{report}refused_write:{code}\r\n")),
+                    eval,
+                )))
             }
             (Step::Diagnose(report), Some(Response::Info(reports))) => {
                 // In a cluster, only the node that has the key reports the refused commands.

@@ -121,6 +121,9 @@ impl Servers {
         else {
             return;
         };
+        if !server.is_known {
+            server.safety.is_redis_6_0 = state.is_redis_6_0;
+        }
         (server.is_known, server.is_standalone) = (true, state.is_standalone());
         let Some(opening) = &mut server.opening else { return };
         if server.commands.mode == PushMode::None {
@@ -168,7 +171,7 @@ impl Servers {
         self.all.get_mut(&server)?.opening.as_mut()
     }
 
-    /// Sends a command on the connection that is being opened, which waits for the reply.
+    /// Sends a command on the shared connection. If that is being opened, it waits for the reply.
     pub(super) fn send_check(
         &mut self,
         server: ServerId,
@@ -176,7 +179,11 @@ impl Servers {
         sent: Sent,
         now: Moment,
     ) {
-        let Some(opening) = self.opening(server) else { return };
+        let Some(opening) = self.opening(server) else {
+            let times = Times { sent: now, deadline: now + self.config.connect_timeout };
+            self.command(server, command, times, sent);
+            return;
+        };
         opening.left += 1;
         let (number, times) = (opening.requests, Times { sent: now, deadline: opening.deadline });
         if let Some(Connection { state: Some(state), .. }) = self.connections.get_mut(&number) {
@@ -273,11 +280,6 @@ impl Servers {
                 }
                 return self.close_connection(number, broken("it was only a probe"), now);
             }
-            Sent::Replication | Sent::History { .. } => {
-                if let Err(error) = self.handle_history(server, sent, result.clone(), now) {
-                    return self.close_connection(number, error, now);
-                }
-            }
             _ => {}
         }
         let Some(entry) = self.all.get_mut(&server) else { return };
@@ -296,7 +298,6 @@ impl Servers {
         opening.note(match sent {
             Sent::OneServer
             | Sent::Identity
-            | Sent::History { .. }
             | Sent::Pause(_)
             | Sent::Memory
             | Sent::Regions
@@ -316,8 +317,11 @@ impl Servers {
         };
         let url = &self.config.url;
         let mode = match &opening.refused {
-            // On a reconnect, a missing permission for messages must not cost the leases.
-            Some(error) if opening.is_reconnect && error.kind() == ErrorKind::Denied => {
+            // Since Redis 7, a new user has no channels. A refused login has no such detail.
+            Some(error)
+                if error.kind() == ErrorKind::Denied
+                    && (opening.is_reconnect || error.detail().is_some()) =>
+            {
                 log!(warn, "no messages come from {url}, so waiters poll: {error}");
                 PushMode::None
             }
@@ -381,9 +385,7 @@ impl Servers {
         let wants_proof = is_proof_denied && !server.commands.is_proved_by_name;
         server.name_proof = if wants_proof { NameProof::Wanted } else { NameProof::Settled };
         server.commands.refuses_sets = false;
-        if server_id != ServerId::ONLY {
-            self.watch_idleness(now);
-        }
+        self.watch_idleness(now);
         self.close_retired_of(server_id);
         self.events.push_back(ServerEvent::Opened { server: server_id, is_reconnect });
         if !has_sent_optionals {

@@ -231,7 +231,7 @@ impl RedisProtocol {
     }
 
     /// Fails the operations that wait for this server or, with `None`, for discovery.
-    fn fail_waiting(&mut self, server: Option<ServerId>, error: &Error, now: Moment) {
+    pub(super) fn fail_waiting(&mut self, server: Option<ServerId>, error: &Error, now: Moment) {
         let waits = |request: &u64| {
             self.pending.get(request).is_some_and(|pending| pending.route.server == server)
         };
@@ -463,8 +463,7 @@ impl RedisProtocol {
         let mut broke_at = None;
         for server in changes.left {
             self.servers.note_replaced(server, &taken_over(), now);
-            broke_at =
-                broke_at.max(self.servers.all.get(&server).and_then(|it| it.history.broke_at));
+            broke_at = broke_at.max(self.servers.all.get(&server).and_then(|it| it.pause.broke_at));
             self.servers.remove(server);
         }
         for (server, host, tags) in changes.opened {
@@ -478,7 +477,7 @@ impl RedisProtocol {
             self.servers.note_take_over(successor, now);
             // The successor may be the old node, which has come back empty at another address.
             if let Some(entry) = self.servers.all.get_mut(&successor) {
-                entry.history.broke_at = entry.history.broke_at.max(broke_at);
+                entry.pause.broke_at = entry.pause.broke_at.max(broke_at);
             }
             self.events.push_back(Event::Signal(Signal::Suspect(Scope::Server(successor))));
         }

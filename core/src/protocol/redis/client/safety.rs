@@ -1,14 +1,16 @@
-//! Asks each new shared connection whether its server can keep a lock. One that can't gets no attempts,
-//! and one that may evict keys with an expiry gets guarded calls (`guard.rs`).
+//! Asks whether a server can keep a lock. One that can't fails `connect` and gets no attempts, and one
+//! that may evict keys with an expiry gets guarded calls (`guard.rs`).
 
-use super::servers::{Sent, Servers};
+use super::servers::{Sent, ServerEvent, Servers};
+use super::{Operation, RedisProtocol, ReplyTo};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::ids::ServerId;
 use crate::base::log::log;
+use crate::protocol::Request;
 use crate::protocol::lane::{Closing, LaneEnd};
 use crate::protocol::redis::command::Command;
-use crate::protocol::redis::connection::{Times, broken};
+use crate::protocol::redis::connection::broken;
 use crate::protocol::redis::eviction::Safety;
 use crate::protocol::redis::resp::Reply;
 
@@ -21,6 +23,14 @@ pub(super) struct SafetyCheck {
     info: Option<String>,
     /// Whether a check that has followed an opening got no reply, so that another one is not risked.
     is_late_check_unanswered: bool,
+    pub(super) is_redis_6_0: bool,
+}
+
+impl SafetyCheck {
+    /// Whether asking the server again can show a new policy.
+    pub(super) fn shows_policy(&self) -> bool {
+        self.verdict.as_ref().is_some_and(|verdict| *verdict != Safety::Hidden)
+    }
 }
 
 /// The commands of a check. Only the section `crdt` reveals an Active-Active database.
@@ -31,7 +41,7 @@ fn info_commands() -> [(Command, Sent); 2] {
 }
 
 impl Servers {
-    /// Sends the check on the connection that is being opened, which waits for the replies.
+    /// Sends the check. A connection that is being opened waits for the replies.
     pub(super) fn check_safety(&mut self, server: ServerId, now: Moment) {
         if let Some(entry) = self.all.get_mut(&server) {
             entry.safety.info = Some(String::new());
@@ -42,15 +52,9 @@ impl Servers {
     }
 
     /// Sends the check on the open connection, unless one is in progress. No request waits for it.
-    fn check_safety_again(&mut self, server: ServerId, now: Moment) {
-        let Some(entry) = self.all.get_mut(&server) else { return };
-        if entry.safety.info.is_some() {
-            return;
-        }
-        entry.safety.info = Some(String::new());
-        let times = Times { sent: now, deadline: now + self.config.connect_timeout };
-        for (command, sent) in info_commands() {
-            self.command(server, &command, times, sent);
+    pub(super) fn check_safety_again(&mut self, server: ServerId, now: Moment) {
+        if self.all.get(&server).is_some_and(|it| it.link.is_some() && it.safety.info.is_none()) {
+            self.check_safety(server, now);
         }
     }
 
@@ -80,7 +84,8 @@ impl Servers {
         if sent != Sent::Regions {
             return;
         }
-        let (verdict, has_info) = (Safety::of(info), !info.trim().is_empty());
+        let has_info = !info.trim().is_empty();
+        let verdict = Safety::of(info, entry.safety.is_redis_6_0 && !has_info);
         entry.safety.info = None;
         entry.safety.is_late_check_unanswered = false;
         let url = &self.config.url;
@@ -101,7 +106,14 @@ impl Servers {
 
     fn set_safety(&mut self, server: ServerId, verdict: Safety) {
         let Some(entry) = self.all.get_mut(&server) else { return };
-        entry.commands.may_evict = matches!(verdict, Safety::EvictsVolatile | Safety::Hidden);
+        let needs_guard = matches!(verdict, Safety::EvictsVolatile | Safety::Hidden);
+        let is_open = entry.link.is_some();
+        if needs_guard && !entry.commands.may_evict && is_open && entry.safety.verdict.is_some() {
+            // Leases get their guard by a renewal.
+            self.events.push_back(ServerEvent::Suspect { server });
+        }
+        // Leases that have the guard need it to remove its keys.
+        entry.commands.may_evict = needs_guard || entry.commands.may_evict && is_open;
         entry.commands.is_unsafe =
             matches!(verdict, Safety::Unsafe { .. }) && !self.config.url.accepts_unsafe_server;
         entry.safety.verdict = Some(verdict);
@@ -109,16 +121,39 @@ impl Servers {
         let why = broken("the server's eviction policy has changed");
         self.end_lanes(server, &LaneEnd { why, how: Closing::Finish });
     }
+}
 
-    /// Returns the error for an attempt on a server that can't keep a lock. The server is asked again,
-    /// so that a running client notices when it has been repaired.
-    pub(super) fn refuse_attempt(&mut self, server: ServerId, now: Moment) -> Option<Error> {
-        self.check_safety_again(server, now);
-        let entry = self.all.get(&server)?;
-        let Some(Safety::Unsafe { what, remedy }) = &entry.safety.verdict else { return None };
-        let what = format!("{} {what}; {remedy}", entry.name);
-        let advice = "only if you accept two holders, give the URL or the client \
-            danger_accept_unsafe_server=true";
-        Some(Error::new(ErrorKind::Unsupported, what, advice))
+impl RedisProtocol {
+    /// Returns the error for an operation that needs a server that can keep a lock. The server is asked
+    /// again, so that a running client notices when it has been repaired.
+    pub(super) fn refusal_of(
+        &mut self,
+        number: u64,
+        server: ServerId,
+        now: Moment,
+    ) -> Option<Error> {
+        let (pending, entry) = (self.pending.get(&number)?, self.servers.all.get(&server)?);
+        let config = &self.servers.config;
+        let verdict = match (&pending.operation, &pending.reply_to) {
+            (Operation::Request(Request::Attempt { claim, .. }), _)
+                if entry.commands.refuses(claim) =>
+            {
+                &entry.safety.verdict
+            }
+            (Operation::Connect, Some(ReplyTo::Caller(_)))
+                if !config.is_observer && !config.url.accepts_unsafe_server =>
+            {
+                // A cluster's nodes are connected only when their locks are used.
+                if self.topology.cluster().is_some() {
+                    &self.discovery.safety
+                } else {
+                    &entry.safety.verdict
+                }
+            }
+            _ => return None,
+        };
+        let error = verdict.as_ref()?.refusal(&entry.name)?;
+        self.servers.check_safety_again(server, now);
+        Some(error)
     }
 }

@@ -23,10 +23,11 @@ use self::retiring::Retired;
 pub(super) use self::spare::Spare;
 use super::config::Config;
 use super::opening::Opening;
+use super::pause::{Pause, PauseStep};
 use super::replicating::{Replicating, Step};
 use super::safety::SafetyCheck;
-use super::short_pause::{History, PauseStep};
 use super::slot_map::Tags;
+use super::sweep::Sweeps;
 use crate::base::clock::Moment;
 use crate::base::error::{Error, Result};
 use crate::base::ids::{ConnectionId, ServerId};
@@ -46,7 +47,7 @@ use crate::protocol::redis::resp::Reply;
 use crate::protocol::redis::slots::slot_channel;
 use crate::protocol::redis::watermark::WatermarkScope;
 use crate::protocol::restore_log::RestoreLog;
-use crate::protocol::{Address, Dial, Endpoints, Failure, Replicated};
+use crate::protocol::{Address, Dial, Endpoints, Failure, Replicated, Restorables};
 
 /// An event about a server, or about a request to it.
 #[derive(Debug)]
@@ -104,9 +105,14 @@ pub(super) enum ServerEvent {
     Unsent {
         request: u64,
     },
-    /// A database of the server was emptied.
-    Flushed {
+    /// The server's leases need a renewal, as it was flushed or has begun to evict keys.
+    Suspect {
         server: ServerId,
+    },
+    /// A server that had refused the pause's memo was asked again.
+    PauseKnown {
+        server: ServerId,
+        result: Result<()>,
     },
     /// One of the server's slots has moved to another node.
     SlotMoved {
@@ -148,13 +154,7 @@ pub(super) enum Sent {
     Identity,
     /// Asks for a notification of each flush.
     Tracking,
-    /// Tests whether the server shows its history.
-    Replication,
-    /// Asks for the pause of `recovery_pause`.
-    History {
-        has_memo: bool,
-    },
-    /// Asks for the default recovery pause.
+    /// Asks for the recovery pause.
     Pause(PauseStep),
     /// The operation with this number.
     Request(u64),
@@ -213,12 +213,8 @@ pub(super) struct Server {
     /// The error that ended the last link.
     pub(super) why_unlinked: Option<Error>,
     pub(super) pacing: Pacing,
-    /// When the last recovery pause ends, by our clock.
-    pub(super) pause_ends: Moment,
-    pub(super) history: History,
-    /// The hash tag for the recovery pause's memo; `None` if the client can't use one, as on a node
-    /// without slots.
-    pub(super) memo_tag: Option<String>,
+    pub(super) pause: Pause,
+    pub(super) sweeps: Unhashed<Sweeps>,
 }
 
 /// The open shared connections to one server.
@@ -263,15 +259,15 @@ pub(super) struct Servers {
     /// The last connection id. These ids are even, and `Discovery` uses the odd ones.
     last: ConnectionId,
     last_group: LaneGroup,
-    /// When to look for idle servers of a cluster next.
+    /// When to check next which servers are idle.
     idle_check_at: Moment,
     pub(super) replicating: Replicating,
     /// Whether server 0 is a primary that Sentinels name.
     pub(super) has_sentinels: bool,
     /// Whether the log says that a spare connection could not be opened.
     pub(super) has_warned_of_spare: bool,
-    /// How many leases and done markers the client had when a server last became suspect.
-    pub(super) restorable_count: usize,
+    /// What the client had when a server last became suspect.
+    pub(super) restorables: Restorables,
     pub(super) restore_log: Unhashed<RestoreLog>,
     pub(super) events: VecDeque<ServerEvent>,
 }
@@ -310,9 +306,8 @@ impl Server {
             scripts: KnownScripts::default(),
             why_unlinked: None,
             pacing: Pacing::default(),
-            pause_ends: Moment::PAST,
-            history: History::default(),
-            memo_tag: Some("0".to_owned()),
+            pause: Pause::new(Some("0".to_owned())),
+            sweeps: Unhashed::default(),
         }
     }
 
@@ -343,7 +338,7 @@ impl Servers {
             replicating: Replicating::default(),
             has_sentinels: false,
             has_warned_of_spare: false,
-            restorable_count: 0,
+            restorables: Restorables::default(),
             restore_log: Unhashed::default(),
             events: VecDeque::new(),
         }
@@ -351,7 +346,7 @@ impl Servers {
 
     /// Adds a node of a cluster, without connecting.
     pub(super) fn add(&mut self, number: ServerId, host: Host, tags: Tags) {
-        let memo_tag = tags.channel.clone();
+        let pause = Pause::new(tags.channel.clone());
         let (client, mode) = match tags.channel {
             Some(tag) => (format!("{}{{{tag}}}", self.config.client), PushMode::ShardChannel),
             None => (self.config.client.clone(), PushMode::None),
@@ -362,7 +357,7 @@ impl Servers {
         let name = format!("{}:{}", host.0, host.1);
         let server = Server::new(Address::Host(host), name, commands, &self.config);
         let test_tags = tags.far.into_iter().collect();
-        self.all.insert(number, Server { test_tags, memo_tag, ..server });
+        self.all.insert(number, Server { test_tags, pause, ..server });
     }
 
     pub(super) fn remove(&mut self, number: ServerId) {
@@ -385,7 +380,7 @@ impl Servers {
     pub(super) fn note_take_over(&mut self, number: ServerId, now: Moment) {
         if let Some(server) = self.all.get_mut(&number) {
             server.failed_over_at = now;
-            server.history.has_taken_over = true;
+            server.pause.has_taken_over = true;
         }
     }
 
@@ -418,6 +413,7 @@ impl Servers {
         now: Moment,
     ) -> Option<(ConnectionId, RequestId)> {
         let spare = if call.may_use_spare { self.spare_for_renewal(server, now) } else { None };
+        self.watch_idleness(now);
         let server = self.all.get_mut(&server)?;
         let number = spare.unwrap_or(server.link?.requests);
         server.idle_checks = 0;
@@ -491,15 +487,22 @@ impl Servers {
             next_timeout: deadline,
         };
         self.connections.insert(number, connection);
-        self.events
-            .extend(self.dial(server, deadline).map(|dial| ServerEvent::Connect(number, dial)));
+        let dial = self.dial(server, deadline).map(|dial| Dial { probes_often: true, ..dial });
+        self.events.extend(dial.map(|dial| ServerEvent::Connect(number, dial)));
         number
     }
 
     pub(super) fn dial(&self, server: ServerId, deadline: Moment) -> Option<Dial> {
         let Server { address, name, .. } = self.all.get(&server)?;
         let tls = self.config.has_tls();
-        Some(Dial { to: address.clone(), name: name.clone(), tls, deadline, skip: 0 })
+        Some(Dial {
+            to: address.clone(),
+            name: name.clone(),
+            tls,
+            deadline,
+            skip: 0,
+            probes_often: false,
+        })
     }
 
     /// Logs in on a connection that the driver has opened.
@@ -717,8 +720,8 @@ impl Servers {
                 Event::NotSubscribed(error) => self.handle_subscription(number, Err(error), now),
                 Event::SlotMoved => self.note_moved_slot(server),
                 Event::Flushed => {
-                    self.rewrite_memo(server, now);
-                    self.events.push_back(ServerEvent::Flushed { server });
+                    self.note_flush(server);
+                    self.events.push_back(ServerEvent::Suspect { server });
                 }
             }
         }
@@ -796,12 +799,12 @@ impl Servers {
         why: &Error,
         now: Moment,
     ) -> Option<Link> {
-        let server = self.all.get_mut(&server)?;
+        let entry = self.all.get_mut(&server)?;
         let uses = |link: &Link| link.requests == number || link.messages == Some(number);
-        let link = server.link.take_if(|link| uses(link))?;
-        server.watched.clear();
-        server.why_unlinked = Some(why.clone());
-        server.note_break(now);
+        let link = entry.link.take_if(|link| uses(link))?;
+        entry.watched.clear();
+        entry.why_unlinked = Some(why.clone());
+        self.note_break(server, why, now);
         Some(link)
     }
 
@@ -814,9 +817,9 @@ impl Servers {
     /// Runs the timers: fails overdue requests, and closes idle and retired connections.
     pub(super) fn wake(&mut self, now: Moment) {
         self.expire_replication(now);
-        self.close_idle(now);
-        self.end_pauses(now);
-        self.finish_short_pauses(now);
+        self.check_idleness(now);
+        self.reopen_paced(now);
+        self.confirm_pauses(now);
         self.wake_spares(now);
         self.close_retired(|retired| retired.until <= now);
         let due = self.connections.iter().filter(|(_, connection)| connection.next_timeout <= now);
@@ -861,7 +864,8 @@ impl Servers {
         alarms
             .chain(retired)
             .chain(paused)
-            .chain([self.spare_timeout(), self.short_pause_timeout()])
+            .chain(self.all.values().map(Server::confirm_pause_at))
+            .chain([self.spare_timeout()])
             .fold(self.replication_timeout().min(self.idle_check_at), Moment::min)
     }
 

@@ -128,7 +128,11 @@ impl Cluster {
 
     /// Returns the number of the node that has a lock according to the map; 0 if there is none.
     pub(super) fn node_for_lock(&self, lock: &str) -> ServerId {
-        self.owners.get(self.slot(lock)).copied().unwrap_or(ServerId::ONLY)
+        self.node_for_slot(self.slot(lock))
+    }
+
+    pub(super) fn node_for_slot(&self, slot: usize) -> ServerId {
+        self.owners.get(slot).copied().unwrap_or(ServerId::ONLY)
     }
 
     /// Returns the node that has a lock; `None` if there is none.

@@ -19,6 +19,8 @@ impl TestDriver {
         // A set is one call only if all locks are known to be on one server.
         let server = driver.client.servers.all.get_mut(&ServerId::ONLY).unwrap();
         server.commands.watermark = WatermarkScope::Server;
+        // A sweep would add a request to the burst.
+        server.commands.may_evict = false;
         driver.add_burst(100..100 + attempts, locks_each);
         driver.renew(RENEWAL);
         driver
@@ -94,6 +96,9 @@ fn a_renewal_passes_a_burst_on_a_spare_that_closes_when_idle() {
         driver.advance(29);
         assert_eq!((driver.replies_to(RENEWAL), driver.open.len()), (1, 2));
         driver.advance(2);
+        assert_eq!(driver.open.len(), 1);
+        // By then, the checks of an idle server have ended, too.
+        driver.advance(60);
         assert_eq!((driver.open.len(), driver.client.poll_timeout()), (1, Moment::NEVER));
     }
 }

@@ -135,7 +135,9 @@ impl TestDriver {
                 "SUBSCRIBE" | "SSUBSCRIBE" => ">3\r\n+subscribe\r\n+c\r\n:1\r\n",
                 "CLUSTER" => "*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n$1\r\nh\r\n:1\r\n",
                 // The server's first recovery pause is over.
-                "EVALSHA" if has_source(&scripts::pause(false).sha1) => "*3\r\n:0\r\n:0\r\n+-\r\n",
+                "EVALSHA" if has_source(&scripts::pause(scripts::PauseCopy::Served).sha1) => {
+                    "*3\r\n:0\r\n:0\r\n+-\r\n"
+                }
                 "EVALSHA" => "-ERR the test runs no scripts\r\n",
                 "EVAL"
                     if ["-- extend", "-- expire", "-- acquire", "-- inspect"]
@@ -245,9 +247,10 @@ fn a_request_that_is_not_retried_is_awaited_on_a_replaced_connection() {
     };
     assert_eq!([100, 101].map(has_ended), [true, false], "{:?}", driver.events);
 
-    // The server runs the abandoned attempt after all. That is reported before the awaited reply.
+    // The server runs a sweep and the abandoned attempt after all. That is reported before the
+    // awaited reply.
     driver.events.clear();
-    driver.client.handle(Input::Received(stalled, b":0\r\n:0\r\n"), driver.now);
+    driver.client.handle(Input::Received(stalled, b":0\r\n:0\r\n:0\r\n"), driver.now);
     driver.settle();
     let late = Signal::LateAttempts(Scope::Server(ServerId::ONLY));
     assert!(

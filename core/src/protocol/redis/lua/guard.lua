@@ -2,11 +2,11 @@
 -- last: the key of the ledger, and how long the record of an abandoned lease is kept.
 -- While a lease is held, its record f has no expiry, and neither has h, which says when the lease ends. From these two,
 -- an evicted L is rebuilt. Every release, also one without this wrapper, gives f an expiry, and so is final.
--- The ledger is a zset, f -> the lease's end. It finds the keys of the leases that nobody releases.
+-- The ledger is a zset, f -> the lease's end. By it, sweep.lua finds the keys of the leases that nobody releases.
 local RECORD_LIFE, LEDGER = table.remove(ARGV), table.remove(ARGV)
 --@guard_quick
 
-local call, SLOTS, SWEEP_LIMIT = redis.call, 1024, 500
+local call, SLOTS = redis.call, 1024
 -- The script has `count` locks. Their keys L are `step` apart, and each f is `offset` behind its L.
 local count, step, offset = --@layout
 
@@ -30,15 +30,25 @@ local function lease_record(F)
   return string.match(call('GET', F) or '', '^(%d+ (%d+) (fl1%-%S+).*)')
 end
 
--- Rebuilds L if it was evicted. Returns the end that h has for the lock, if any.
+-- Whether a program has deleted the key of a drop-in's lease, as it may with the replaced library. The 26th character of
+-- such a lease's token is E to H. Only a server that has never evicted a key proves the deletion.
+local function is_deleted(H)
+  return string.find(string.sub(call('ZRANGE', H, '-1', '-1')[1], 26, 26), '[E-H]')
+    and string.find(tostring(redis.pcall('INFO', 'stats')), '\nevicted_keys:0\r', 1, true)
+end
+
+-- Rebuilds the lock's key if it was evicted. Returns when its last lease ends, if that is recorded.
 local function rebuild(L, F)
   local ends = last_end(side_key(F, 'h'))
   if ends and call('EXISTS', L) == 0 and call('PTTL', F) == -1 then
     local left, _, ttl, holder = ends - clock(), lease_record(F)
-    if holder and left > 0 then
+    if holder and left > 0 and not is_deleted(side_key(F, 'h')) then
       -- Start with a write that a full server allows: it then allows the others, too.
       call('DEL', L)
       call('SET', L, holder, 'PX', integer(math.min(left, ttl)))
+      -- A waiter's timeout says so, as the key may have been deleted on purpose. Only a shared lock needs i otherwise.
+      call('HSET', side_key(F, 'i'), 'rebuilt', holder)
+      if string.sub(holder, 1, 6) ~= 'fl1-=:' then call('PEXPIRE', side_key(F, 'i'), integer(left)) end
     end
   end
   return ends
@@ -51,7 +61,7 @@ local function forget(F)
   call('ZREM', LEDGER, F)
 end
 
--- Makes f and h match L after the script. `ends_before` is the result of rebuild(). Returns true if it has kept a lease anew.
+-- Makes f and h match L after the script. `ends_before` is the result of rebuild().
 local function keep(L, F, ends_before)
   local holder = call('GET', L)
   local record, _, owner
@@ -60,7 +70,7 @@ local function keep(L, F, ends_before)
   if holder ~= owner then
     -- Without a record, the holders of a shared lock still need h and i.
     if ends_before and not is_shared then forget(F) end
-    return false
+    return
   end
   local ends, H = call('PTTL', L) + clock(), side_key(F, 'h')
   -- After a step back of the clock, L is cut to its TTL. The late ends in h would rebuild it again and again, so cut those, too.
@@ -70,29 +80,15 @@ local function keep(L, F, ends_before)
       call('ZADD', H, integer(ends * SLOTS + last[2] % SLOTS), last[1])
     end
   end
-  if call('PTTL', F) == -1 and math.abs(ends - (ends_before or 0)) <= 1 then return false end
+  if call('PTTL', F) == -1 and math.abs(ends - (ends_before or 0)) <= 1 then return end
   -- The record loses its expiry last, so that a failure leaves no key that the ledger does not lead to.
   call('ZADD', LEDGER, integer(ends), F)
   if not is_shared then
-    if ends_before then call('DEL', H, side_key(F, 'i')) end
+    if ends_before then call('DEL', H) end
+    if ends_before and call('PTTL', side_key(F, 'i')) == -1 then call('DEL', side_key(F, 'i')) end
     call('ZADD', H, integer(ends * SLOTS), holder)
   end
   call('SET', F, record)
-  return true
-end
-
--- Forgets the leases that have expired. Each call can remove more of them than it can add.
-local function sweep()
-  local now = clock()
-  for _, F in ipairs(call('ZRANGE', LEDGER, '-inf', integer(now - 1), 'BYSCORE', 'LIMIT', '0', integer(SWEEP_LIMIT + count))) do
-    local ran = pcall(function()
-      local ends = last_end(side_key(F, 'h'))
-      -- A client without this wrapper may have renewed a shared lease.
-      if ends and ends >= now then call('ZADD', LEDGER, integer(ends), F) else forget(F) end
-    end)
-    -- The user may lack access to this lock, which must not block the sweep for the others.
-    if not ran then call('ZADD', LEDGER, integer(now + RECORD_LIFE), F) end
-  end
 end
 
 -- The record f of each lock of the script, by its keys h and i.
@@ -113,7 +109,7 @@ local function run_guarded(redis)
 end
 
 -- The further keys are not declared. Where the server refuses them, the script runs unprotected.
-local ends_before, has_kept = {}, false
+local ends_before = {}
 for i = 1, count do
   local at = (i - 1) * step + 1
   local F = KEYS[at + offset]
@@ -124,8 +120,6 @@ end
 local reply = run_guarded(setmetatable({call = call_without_expiry}, {__index = redis}))
 for i = 1, count do
   local at = (i - 1) * step + 1
-  local ran, is_kept = pcall(keep, KEYS[at], KEYS[at + offset], ends_before[i])
-  has_kept = has_kept or ran and is_kept
+  pcall(keep, KEYS[at], KEYS[at + offset], ends_before[i])
 end
-if has_kept then pcall(sweep) end
 return reply

@@ -1,5 +1,4 @@
--- The fast path of guard.lua around acquire.lua, for a free lock without waiters. About one token in twenty also looks
--- for expired leases, and leaves the lock to the slow path, which sweeps, if there are any.
+-- The fast path of guard.lua around acquire.lua, for a free lock without waiters.
 do
   local call, KEYS, ARGV = redis.call, KEYS, ARGV
   local WATERMARK, RETENTION = KEYS[5], ARGV[5]
@@ -8,11 +7,9 @@ do
   if redis.pcall('EXISTS', KEYS[1], KEYS[3], H) == 0 then
     local time = call('TIME')
     local ends = time[1] * 1000 + (time[2] - time[2] % 1000) / 1000 + ttl
-    local needs_sweep = owner:byte(5) % 16 == 0
-      and redis.pcall('ZRANGE', LEDGER, '-inf', time[1] .. '000', 'BYSCORE', 'LIMIT', '0', '1')[1]
     -- Formatting two halves is faster than formatting a float, and also right on a server with 32 bits.
     local function integer(number) return string.format('%d%09d', (number - number % 1e9) / 1e9, number % 1e9) end
-    if not needs_sweep and tonumber(redis.pcall('ZADD', LEDGER, integer(ends), KEYS[2])) then
+    if tonumber(redis.pcall('ZADD', LEDGER, integer(ends), KEYS[2])) then
       -- scripts.rs leaves the record's expiry out of this copy.
       --@quick
       if quick then

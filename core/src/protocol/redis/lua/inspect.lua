@@ -1,4 +1,4 @@
--- inspect | KEYS L f q w h i | ARGV none | waiters, then per holder {its hash, foreign(0,1), fence or '', ttl or 0, remaining, label, slot, time in µs}
+-- inspect | KEYS L f q w h i | ARGV none | waiters, then per holder {its hash, foreign(0,1), fence or '', ttl or 0, remaining, label, slot, time in µs}, then 1 if guard.lua has rebuilt L
 -- A listing calls this for each lock, so it avoids the shared functions: defining them would double its time.
 local call = redis.call
 local L, F, Q, H, I, SLOTS = KEYS[1], KEYS[2], KEYS[3], KEYS[5], KEYS[6], 1024
@@ -6,6 +6,7 @@ local holder, waiters = call('GET', L), call('ZCARD', Q)
 if not holder then return {waiters} end
 local time = call('TIME')
 local now_us = time[1] * 1000000 + time[2]
+local rebuilt = redis.pcall('HGET', I, 'rebuilt') == holder and 1 or nil
 local function token_hash(token) return string.sub(redis.sha1hex(token), 1, 8) end
 if string.sub(holder, 1, 6) == 'fl1-=:' then
   local holders, now = {waiters}, math.floor(now_us / 1000)
@@ -16,6 +17,7 @@ if string.sub(holder, 1, 6) == 'fl1-=:' then
     holders[#holders + 1] =
       {token_hash(token), 0, fence or '', tonumber(ttl) or 0, math.floor(score / SLOTS) - now, label or '', score % SLOTS, now_us}
   end
+  holders[#holders + 1] = rebuilt
   return holders
 end
 local record = redis.pcall('GET', F)
@@ -24,4 +26,4 @@ local fence, ttl, token, label = string.match(type(record) == 'string' and recor
 local is_fixed = token and string.sub(token, 1, 41) == '~' .. redis.sha1hex(holder)
 if token ~= holder and not is_fixed then fence, ttl, label = '', 0, '' end
 local foreign = (is_fixed or string.sub(holder, 1, 4) == 'fl1-') and 0 or 1
-return {waiters, {token_hash(holder), foreign, fence, tonumber(ttl), call('PTTL', L), label, 0, now_us}}
+return {waiters, {token_hash(holder), foreign, fence, tonumber(ttl), call('PTTL', L), label, 0, now_us}, rebuilt}

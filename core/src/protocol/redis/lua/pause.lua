@@ -1,18 +1,27 @@
--- pause | KEYS [memo] | ARGV is_new(0,1) known_id awaited_end wanted wanted_if_empty | {the pause's end in ms by the server's clock, ms until then, id} · {} a replica
--- Begins, prolongs or ends the default recovery pause. A server has this script only once its first pause is over: until
--- then, clients send a copy with another hash. The memo is `id began ends is_empty`; an id of `-` is unknown.
+-- pause | KEYS [memo] | ARGV below | {the pause's end in ms by the server's clock, ms until then, id} · {} writes are refused
+-- Begins, prolongs or ends the recovery pause. A server has this script only once its first pause is over: until then,
+-- clients send copies with other hashes. The memo is `id began ends is_empty`. An id of `-` is unknown, and `began` is
+-- when the server's last pause began, or else when its id was first seen.
 if not ARGV[1] then return {} end
 local try, memo = redis.pcall, KEYS[1]
-local is_new, known_id, awaited_end = ARGV[1] == '1', ARGV[2], tonumber(ARGV[3])
+local evidence = ARGV[1] -- What the script cache shows since the server's start: served, begun, promoted or none.
+local known_id = ARGV[2] -- The id that the client has seen last.
+local awaited_end = tonumber(ARGV[3]) -- The end until which the client has waited, or 0.
+local wanted, wanted_if_empty = ARGV[4], ARGV[5] -- For how many more ms the client asks.
+local length = tonumber(ARGV[6]) -- The client's recovery_pause, or 0.
+local reports_refusal = ARGV[7] -- Optional: whether to reply to a refused write with its error.
 -- A holder that retries every 100 ms is back within SHORTEST if the server is reachable for it within a second.
 local SHORTEST, LONGEST, MEMO_LIFE = 1100, 10000, '31622400000'
+-- A server may have run for this long before it took over another one's address, as a new pod does.
+local SETTLED = 600000
 
 local function text_of(reply) return type(reply) == 'string' and reply or '' end
 
 -- The id changes at each start and each promotion. Before a promotion the replication id is left out, as it also changes
 -- when the first replica connects.
-local id, replication = string.match(text_of(try('INFO', 'server')), 'run_id:(%x+)'), text_of(try('INFO', 'replication'))
-id = id and id .. (string.match(replication, 'master_replid:(%x+).*second_repl_offset:%d') or '') or '-'
+local info = text_of(try('INFO', 'server')) .. text_of(try('INFO', 'replication'))
+local id, replication_id = string.match(info, 'run_id:(%x+)'), string.match(info, 'master_replid:(%x+)')
+id = id and id .. (string.find(info, 'second_repl_offset:%d') and replication_id or '') or '-'
 
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
@@ -20,34 +29,49 @@ local stored = memo and text_of(try('GET', memo)) or ''
 local noted_id, began, ends, is_empty = string.match(stored, '^(%S+) (%d+) (%d+) ([01])$')
 began, ends = tonumber(began) or 0, tonumber(ends) or 0
 -- A client that has waited until the end overrules the server's clock, which may have been set back.
-if ends == awaited_end or ends <= now then
-  began, ends, is_empty = 0, 0, '0'
-elseif began > now then
-  began, ends = now, now + ends - began
-end
+if ends <= math.max(now, awaited_end) then ends, is_empty = 0, '0' end
+if began > now then began, ends = now, ends > 0 and now + ends - began or 0 end
 
 local earlier_id = noted_id ~= '-' and noted_id or known_id
 local has_changed = id ~= '-' and earlier_id ~= '-' and id ~= earlier_id
-local has_paused = ends > 0 or id ~= '-' and id == noted_id
-if has_changed or is_new and not has_paused then
-  began, ends = now, math.max(ends, now + SHORTEST)
+-- A memo without the server's id may be from a snapshot, so it counts only with evidence from the script cache.
+local has_paused = evidence == 'served' or id ~= '-' and id == noted_id
+  or evidence == 'begun' and noted_id or evidence == 'promoted' and ends > 0
+local begins = has_changed or not has_paused
+if begins then
+  ends = math.max(ends, now + SHORTEST)
   if memo and not noted_id then is_empty = '1' end
 end
+if begins or id ~= '-' and (id ~= noted_id or began == 0 and length > 0) then began = now end
 if ends > 0 then
-  local wanted = math.max(ARGV[4], is_empty == '1' and ARGV[5] or 0)
-  ends = math.max(ends, math.min(now + wanted, began + LONGEST))
+  ends = math.max(ends, math.min(now + math.max(wanted, is_empty == '1' and wanted_if_empty or 0), began + LONGEST))
 end
 
 -- A client that can't see the id keeps the noted one, unless that is now in doubt.
-local new_id = id == '-' and began ~= now and noted_id or id
-local new = string.format('%s %.0f %.0f %s', new_id, began, ends, is_empty)
+local new = string.format('%s %.0f %.0f %s', id == '-' and not begins and noted_id or id, began, ends, is_empty)
 -- The memo must not be evicted: a pause would end early, and the next restart would count as an empty one.
 local memory = text_of(try('INFO', 'memory'))
 local may_expire = string.find(memory, 'maxmemory_policy:noeviction', 1, true) or string.find(memory, 'maxmemory:0', 1, true)
 if memo and (new ~= stored or not may_expire and try('PTTL', memo) ~= -1) then
   -- Start with a write that a full server allows: it then allows the other, too.
   local deleted = try('DEL', memo)
-  if type(deleted) == 'table' and string.find(deleted.err or '', 'READONLY', 1, true) then return {} end
+  local why = type(deleted) == 'table' and deleted.err or ''
+  -- Holders can't restore their leases either, so the pause has to begin later.
+  if string.find(why, 'READONLY') or string.find(why, 'NOREPLICAS') or string.find(why, 'MISCONF') then
+    return reports_refusal and deleted or {}
+  end
   if may_expire then try('SET', memo, new, 'PX', MEMO_LIFE) else try('SET', memo, new) end
+end
+
+-- The client's own length is not stored, so it delays no other client.
+if length > 0 and (awaited_end == 0 or id ~= known_id) then
+  -- Earlier clients with recovery_pause have noted `master_replid began` in a key of their own.
+  local history = memo and try('GET', (string.gsub(memo, 'fl:c:({%w+})pause:fl:w$', '%1history:fl:w')))
+  local history_id, first_seen = string.match(text_of(history), '^(%x+) (%d+)$')
+  if history_id and history_id == replication_id then began = math.min(began, first_seen) end
+  -- The time of a promotion is not reported, so only a server that was never promoted can count from its start.
+  local uptime = string.find(info, 'second_repl_offset:-1', 1, true) and string.match(info, 'uptime_in_seconds:(%d+)')
+  if uptime then began = math.min(began, now - uptime * 1000 + SETTLED) end
+  ends = math.max(ends, began + length)
 end
 return {ends, math.max(0, ends - now), id}

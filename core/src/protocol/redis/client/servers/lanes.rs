@@ -4,6 +4,7 @@ use super::{Connection, Moment, ServerEvent, Servers, UnusableReason, broken};
 use crate::base::ids::{Id, ServerId};
 use crate::base::log::log;
 use crate::protocol::lane::{Closing, LaneEnd, LaneGroup};
+use crate::protocol::redis::client::pause::PausePhase;
 
 impl Servers {
     /// The group of a server's lanes. Lanes need an open shared connection whose server they can
@@ -12,12 +13,15 @@ impl Servers {
         let server = self.all.get_mut(&number)?;
         server.idle_checks = 0;
         // Only the shared connection knows the rules of the recovery pause.
-        if server.commands.pause_ends_ms.is_some() {
+        if server.pause.phase != PausePhase::Over {
             return None;
         }
         if server.lanes.is_none() && server.link.is_some_and(|link| link.is_recognizable) {
             self.last_group.advance();
             server.lanes = Some(self.last_group);
+            if self.idle_check_at == Moment::NEVER {
+                self.idle_check_at = Moment::PAST;
+            }
         }
         server.lanes
     }
@@ -39,7 +43,7 @@ impl Servers {
     }
 
     /// Replaces a server's lanes, as their copies of its command builder are out of date.
-    pub(super) fn renew_lanes(&mut self, number: ServerId) {
+    pub(crate) fn renew_lanes(&mut self, number: ServerId) {
         let why = broken("it was replaced by one with newer settings");
         self.end_lanes(number, &LaneEnd { why, how: Closing::Finish });
     }

@@ -8,7 +8,9 @@ use crate::base::ids::ServerId;
 
 /// How many connections in a row may fail before the next one has to wait.
 const FREE_FAILURES: u8 = 3;
-const PAUSE: Duration = Duration::from_millis(50);
+/// The first wait, and how often it doubles. The longest must let a holder return within a second.
+const FIRST_DELAY: Duration = Duration::from_millis(50);
+const DOUBLINGS: u8 = 3;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Pacing {
@@ -37,18 +39,20 @@ impl Servers {
         };
         let mut successes = events.iter().filter_map(|event| match event {
             Event::Answer(Sent::Request(_), reply) => Some(reply.is_ok()),
+            Event::Answer(Sent::Pause(_), Err(_)) if has_ended => Some(false),
             _ => None,
         });
         if successes.clone().any(|is_ok| is_ok) {
             pacing.failures = 0;
         } else if has_ended && successes.next().is_some() {
-            pacing.paused_until = (pacing.failures == FREE_FAILURES).then(|| now + PAUSE);
-            pacing.failures = FREE_FAILURES.min(pacing.failures + 1);
+            let doublings = pacing.failures.checked_sub(FREE_FAILURES);
+            pacing.paused_until = doublings.map(|count| now + FIRST_DELAY * (1 << count));
+            pacing.failures = (FREE_FAILURES + DOUBLINGS).min(pacing.failures + 1);
         }
     }
 
-    /// Opens the servers whose pause has ended.
-    pub(super) fn end_pauses(&mut self, now: Moment) {
+    /// Opens the servers whose wait has ended.
+    pub(super) fn reopen_paced(&mut self, now: Moment) {
         for (&number, server) in self.all.iter_mut() {
             if server.pacing.paused_until.take_if(|until| *until <= now).is_some() {
                 self.events.push_back(ServerEvent::Reopen { server: number });

@@ -49,7 +49,7 @@ public class ClientOptions private constructor(
 
     /**
      * Takes locks on a Redis that reports that it can't keep them, such as one with the eviction policy `allkeys-lru`.
-     * Two clients can then hold one lock. By default, each acquire on such a server throws an [UnsupportedException].
+     * Two clients can then hold one lock. By default, `connect` and each acquire throw an [UnsupportedException].
      */
     public fun dangerAcceptUnsafeServer(): ClientOptions = with { copy(dangerAcceptUnsafeServer = true) }
 

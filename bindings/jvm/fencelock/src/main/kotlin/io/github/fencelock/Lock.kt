@@ -251,6 +251,7 @@ public class Lock private constructor(
     /**
      * Acquires the lock, and waits in the queue if it is taken: without limit, or up to the timeout. Zero makes one
      * attempt. If the coroutine is cancelled, it leaves the queue.
+     * A recovery pause of Redis can add up to 1.2 s to the timeout, once.
      *
      * @throws AcquireTimeoutException if the timeout expired while another client still held the lock
      * @throws UnavailableException if the server can't be reached until the timeout, or for 30 s without one
@@ -305,6 +306,7 @@ public class Lock private constructor(
 
     /**
      * Acquires the lock, and waits in the queue up to the timeout if it is taken. Zero makes one attempt.
+     * A recovery pause of Redis can add up to 1.2 s, once.
      *
      * @throws AcquireTimeoutException if the timeout expired while another client still held the lock
      * @throws UnavailableException if the server can't be reached until the timeout

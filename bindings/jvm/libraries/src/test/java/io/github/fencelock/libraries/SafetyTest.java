@@ -21,7 +21,9 @@ class SafetyTest {
       var service = new ApplicationContextRunner().withUserConfiguration(StarterTest.Service.class).withPropertyValues(
           "spring.data.redis.host=" + Redis.HOST, "spring.data.redis.port=" + redis.port,
           "fencelock.shutdown-grace=0s");
-      service.run(context -> {
+      service.run(context -> assertThat(context).getFailure().hasStackTraceContaining("allkeys-lru"));
+      var lazy = service.withPropertyValues("fencelock.lazy=true");
+      lazy.run(context -> {
         assertThatThrownBy(() -> context.getBean(Client.class).lock("a").acquire())
             .isInstanceOf(UnsupportedException.class);
         assertThatThrownBy(context.getBean(Client.class).lock("a").reentrant()::tryLock)
@@ -32,7 +34,7 @@ class SafetyTest {
       });
       service.withPropertyValues("fencelock.danger-accept-unsafe-server=true")
           .run(context -> context.getBean(Client.class).lock("a").acquire().close());
-      service.withPropertyValues("fencelock.recovery-pause=2s").run(context ->
+      lazy.withPropertyValues("fencelock.recovery-pause=2s").run(context ->
           assertThatThrownBy(() -> context.getBean(Client.class).lock("a").ttl(Duration.ofSeconds(3)).acquire())
               .hasMessageContaining("recovery_pause is 2s"));
     }

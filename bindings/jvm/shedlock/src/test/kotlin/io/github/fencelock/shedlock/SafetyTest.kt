@@ -39,13 +39,13 @@ class SafetyTest(@TempDir folder: Path) {
     @Test
     fun `a wrong recovery pause, and one below the TTL, are refused by name`() {
         for (pause in listOf(Duration.ofNanos(-1), Duration.ofNanos(1), Duration.ofSeconds(2))) {
-            val refusal = assertThrows<InvalidArgumentException> { lockOnce(patient.recoveryPause(pause)) }
+            val refusal = assertThrows<InvalidArgumentException> { lockOnce(patient.lazy().recoveryPause(pause)) }
             assertTrue("recovery_pause" in refusal.message.orEmpty(), refusal.message)
         }
     }
 
     @Test
-    fun `jobs run on an evicting server`() = Fencelock.connectBlocking(redis.url, patient).use { client ->
+    fun `jobs run on an evicting server`() = Fencelock.connectBlocking(redis.url, patient.lazy()).use { client ->
         for (ttl in listOf(null, oneHour)) {
             val job = LockConfiguration(Instant.now(), "report-$ttl", oneHour, oneHour)
             FencelockLockProvider(client, ttl).lock(job).orElseThrow().unlock()
