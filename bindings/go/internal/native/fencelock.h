@@ -812,8 +812,8 @@ int32_t fencelock_client_options_set_recovery_pause_ms(fencelock_client_options 
 
 /**
  * A non-zero value takes locks on a Redis that reports that it can't keep them, such as one with
- * the eviction policy `allkeys-lru`. Two clients can then hold one lock. Default 0: each acquire
- * on such a server fails with `FENCELOCK_UNSUPPORTED`. Any thread.
+ * the eviction policy `allkeys-lru`. Two clients can then hold one lock. Default 0: connecting
+ * and each acquire fail with `FENCELOCK_UNSUPPORTED`. Any thread.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`.
  */
@@ -1774,7 +1774,7 @@ int32_t fencelock_listing_free(fencelock_listing *listing);
 /**
  * Acquires a lock, and waits in the queue for `timeout_ms` ms at most. 0 makes one attempt,
  * `FENCELOCK_FOREVER` is no limit. Blocks for so long. Locks are not reentrant: a thread that
- * already holds the lock would wait for itself.
+ * already holds the lock would wait for itself. A recovery pause of Redis can add up to 1.2 s, once.
  *
  * `name` is UTF-8 of `name_len` bytes, 1 to 512 with the client's prefix, and needs no NUL.
  * For a C string, `name_len` may be `FENCELOCK_AUTO_LENGTH`.
