@@ -70,6 +70,24 @@ def test_only_a_policy_that_evicts_any_key_fails() -> None:
     assert "a waiter gets the lock" in accepted.stdout
 
 
+def test_a_lock_can_be_freed_on_a_server_that_clients_refuse() -> None:
+    with server("--maxmemory", "50mb", "--maxmemory-policy", "allkeys-lru") as url:
+        send(ports(url)[0], "SET job token PX 3600000")
+        done = fencelock("release", "--force", "--url", url, "job")
+        assert (done.returncode, send(ports(url)[0], "EXISTS job")) == (0, "0\n"), done.stderr
+
+
+@pytest.mark.parametrize(
+    ("setting", "code"), [("maxmemory 1", "OOM"), ("min-replicas-to-write 1", "NOREPLICAS")]
+)
+def test_a_server_that_refuses_writes_fails(setting: str, code: str) -> None:
+    with server() as url:
+        send(ports(url)[0], f"CONFIG SET {setting}")
+        done = doctor(url)
+    assert done.returncode == 1
+    assert any(f"({code})" in error for error in doctor_errors(done)), done.stdout
+
+
 def test_a_server_without_persistence_needs_the_recovery_pause() -> None:
     with server() as url:
         assert not doctor_errors(doctor(url))

@@ -162,6 +162,21 @@ func TestASilentServerIsNotReportedAsACancellation(t *testing.T) {
 	}
 }
 
+func TestTheFirstPauseOfAServerFailsNoTry(t *testing.T) {
+	t.Parallel()
+	s := start(t)
+	// A lazy client meets the pause of 1.1 s in its try, which gets 1 s.
+	client, err := fencelock.Connect(t.Context(), s.server.URL(), fencelock.Lazy())
+	must(t, err)
+	defer client.Close()
+	must(t, s.rdb.ScriptFlush(t.Context()).Err())
+	began := time.Now()
+	must(t, redsync.New(redsync.NewPool(client)).NewMutex("a", redsync.WithExpiry(20*time.Second)).TryLock())
+	if time.Since(began) < time.Second {
+		t.Fatal("there was no pause")
+	}
+}
+
 func TestAWaiterWhoseOfferExpiresKeepsWaiting(t *testing.T) {
 	t.Parallel()
 	s := start(t)

@@ -85,10 +85,12 @@ func (m *Mutex) acquire(ctx context.Context, value *string, tries int, wait time
 	ofDropIn := dropin.OfDropIn().(fencelock.LockOption)
 	pace := dropin.PollInterval(wait / time.Duration(max(tries-1, 1))).(fencelock.LockOption)
 	patience := dropin.AttemptTimeout(timeouts).(fencelock.LockOption)
+	began := time.Now()
 	lease, err := client.Lock(ctx, m.name, fixed, ofDropIn, pace, patience, fencelock.WaitAtMost(wait))
 	switch {
-	case errors.Is(err, fencelock.ErrUnavailable) && ctx.Err() == nil:
-		return toRedsyncError(fmt.Errorf("%w (WithTimeoutFactor sets the time for the server's response)", err))
+	// As in redsync, a try that has used its time up matches the error of a context.
+	case errors.Is(err, fencelock.ErrUnavailable) && ctx.Err() == nil && time.Since(began) >= timeouts-timeouts/100:
+		return toRedsyncError(fmt.Errorf("%w (%w, by WithTimeoutFactor)", err, context.DeadlineExceeded))
 	case errors.Is(err, fencelock.ErrTimeout) && ctx.Err() == nil:
 		return takenError()
 	case err != nil:
