@@ -202,8 +202,8 @@ def test_reacquire_renews(name: str, raw: redis.Redis) -> None:
         assert left > 300_000
 
 
-def test_the_default_blocking_timeout_is_8_s() -> None:
-    assert DistributedLock("a")._limit == 8.0
+def test_the_default_blocking_timeout_outlasts_a_recovery_pause() -> None:
+    assert DistributedLock("a")._limit == 12.0
     # So a waiter outlasts the lease of a killed holder.
     assert DistributedLock("a")._current_lock().ttl == 4.0
     assert DistributedLock("a", blocking_timeout=None)._limit is None
