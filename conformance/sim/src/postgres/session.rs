@@ -105,7 +105,7 @@ impl Session {
                 }
                 _ if self.has_failed => {}
                 Request::Query(sql) => {
-                    for statement in sql.splitn(3, "; ").map(Statement::parse) {
+                    for statement in sql.splitn(4, "; ").map(Statement::parse) {
                         self.execute(server, &statement, &[], now);
                     }
                     self.end_response(server);

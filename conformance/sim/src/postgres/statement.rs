@@ -23,13 +23,14 @@ pub(super) enum Statement {
 }
 
 /// How each statement begins, apart from the calls of functions.
-const BEGINNINGS: [(&str, Statement); 18] = [
+const BEGINNINGS: [(&str, Statement); 19] = [
     ("SET transaction_isolation = 'read committed'", Statement::Ignored("SET")),
     ("SET default_transaction_isolation = 'read committed'", Statement::Ignored("SET")),
     ("SELECT WHERE fencelock.defer()", Statement::Defer),
     ("SET LOCAL statement_timeout = 0", Statement::Ignored("SET")),
     ("SELECT WHERE set_config('statement_timeout', '0', $1)", Statement::Ignored("SELECT 0")),
     ("SET LOCAL jit = off", Statement::Ignored("SET")),
+    ("SET LOCAL max_parallel_workers_per_gather = 0", Statement::Ignored("SET")),
     ("SELECT WHERE set_config('jit', 'off', $1)", Statement::Ignored("SELECT 0")),
     ("BEGIN", Statement::Ignored("BEGIN")),
     ("COMMIT", Statement::Ignored("COMMIT")),

@@ -32,7 +32,8 @@ const PLANNER: &str = "SELECT WHERE set_config('jit', 'off', $1) || \
 
 /// Begins a query of several statements without parameters, as [`LIMITS`] and [`PLANNER`] begin a
 /// call.
-pub(super) const QUERY_PRELUDE: &str = "SET LOCAL statement_timeout = 0; SET LOCAL jit = off;";
+pub(super) const QUERY_PRELUDE: &str = "SET LOCAL statement_timeout = 0; SET LOCAL jit = off; \
+    SET LOCAL max_parallel_workers_per_gather = 0;";
 
 /// Makes the settings for all later calls of a private session, in a transaction that has begun.
 pub(super) fn prepare_session(output: &mut Output) {
