@@ -9,6 +9,7 @@ use fencelock_conformance::stage::Stage;
 
 use crate::bad_input::assert_error;
 use crate::recipes::await_taken;
+use crate::time::forced_ttl;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario::solo("a_set_behaves_as_one_lease", a_set_behaves_as_one_lease).quick(),
@@ -67,7 +68,7 @@ fn the_body_releases_some_or_all(stage: &Stage) {
 
 fn the_scope_outlasts_its_losses(stage: &Stage) {
     let party = stage.party(0);
-    let scope = party.set_scope(&ITEMS);
+    let scope = party.set_scope_with_ttl(&ITEMS, forced_ttl(stage));
     for (index, lost) in ITEMS.into_iter().enumerate().skip(1) {
         party.force_release(lost).unwrap();
         if index == 1 || stage.has_capability(0, "each_loss") {
@@ -89,7 +90,7 @@ fn the_bodys_error_is_kept(stage: &Stage) {
     let error = party.set_scope(&ITEMS).fail().outcome().unwrap_err();
     assert!(is_bodys_own(&error), "{error:?}");
 
-    let scope = party.set_scope(&ITEMS);
+    let scope = party.set_scope_with_ttl(&ITEMS, forced_ttl(stage));
     party.force_release(ITEMS[2]).unwrap();
     scope.lost(ITEMS[2]);
     // Each language chooses between the two errors as it does for a single lease.

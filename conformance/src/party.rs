@@ -103,9 +103,18 @@ impl Party {
 
     /// Opens the language's scope over these locks, and waits until its body runs.
     pub fn set_scope(&self, locks: &[impl std::borrow::Borrow<str>]) -> SetScope {
+        self.set_scope_with_ttl(locks, MINUTES)
+    }
+
+    /// As [`set_scope`](Self::set_scope), with a TTL in ms.
+    pub fn set_scope_with_ttl(
+        &self,
+        locks: &[impl std::borrow::Borrow<str>],
+        ttl: u64,
+    ) -> SetScope {
         let id = next_id();
         let fields = Fields::default().with("client", &self.client).with("set", &id);
-        let fields = fields.with("names", locks.join(",")).with("ttl", MINUTES);
+        let fields = fields.with("names", locks.join(",")).with("ttl", ttl);
         let request = self.driver.send("set_scope", &fields);
         SetScope { party: self.clone(), id, request }.await_start()
     }
