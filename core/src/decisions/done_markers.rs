@@ -100,7 +100,7 @@ pub(crate) fn applies_to(wanted_for: Duration, mark: &Holder, keep: Duration) ->
 pub(crate) fn marker_error(error: &Error) -> Error {
     let what = format!("the job has run, but could not be marked as done ({})", error.what());
     Error::unavailable(what)
-        .advise("find out whether it may run again, as this host or another one will repeat it")
+        .advise("find out whether it is safe to run again, as hosts may skip it or repeat it")
         .maybe_done()
         .permanent()
 }
