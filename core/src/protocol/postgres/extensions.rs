@@ -81,7 +81,7 @@ impl PostgresService {
             Ok(left)
         };
         let work = WORK_PER_LEASE * u32::try_from(claims.len()).unwrap_or(u32::MAX);
-        self.both_links().hedge_slow_call(extend, work, deadline).await
+        self.links_for(claims).hedge_slow_call(extend, work, deadline).await
     }
 
     async fn extend_set_on(

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rustc_hash::FxHashMap;
 
+use super::statements::BRIEF_TTL;
 use crate::base::clock::Moment;
 use crate::base::sync::Mutex;
 use crate::base::token::Token;
@@ -19,6 +20,8 @@ pub(super) struct Grants(Mutex<GrantMap>);
 struct Entry {
     grant: Granted,
     over: Moment,
+    /// The TTL of the grant, or of its last renewal.
+    ttl: Duration,
     is_reclaiming: bool,
     is_released: bool,
 }
@@ -44,14 +47,15 @@ impl Grants {
             known.grants.retain(|_, entry| entry.over > now);
             known.tidy_at = 2 * known.grants.len() + 16;
         }
-        let entry = Entry { grant, over: now + ttl, is_reclaiming: false, is_released: false };
+        let entry = Entry { grant, over: now + ttl, ttl, is_reclaiming: false, is_released: false };
         known.grants.insert(token, entry);
     }
 
     /// Records a renewal that happened no later than now.
     pub(super) fn prolong(&self, token: &Token, ttl: Duration) {
-        if let Some(Entry { over, .. }) = self.0.lock().grants.get_mut(token) {
-            *over = (*over).max(now() + ttl);
+        if let Some(entry) = self.0.lock().grants.get_mut(token) {
+            entry.over = entry.over.max(now() + ttl);
+            entry.ttl = ttl;
         }
     }
 
@@ -83,5 +87,11 @@ impl Grants {
     pub(super) fn any(&self) -> bool {
         let now = now();
         self.0.lock().grants.values().any(|entry| entry.may_be_held(now))
+    }
+
+    /// Whether a lease may still be held whose renewals don't wait for the disk.
+    pub(super) fn any_brief(&self) -> bool {
+        let now = now();
+        self.0.lock().grants.values().any(|entry| entry.ttl <= BRIEF_TTL && entry.may_be_held(now))
     }
 }

@@ -3,12 +3,15 @@
 //! connection that reopens itself. A client has two to its server, the main one and the spare.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::calls::PostgresService;
 use super::link::Link;
+use super::statements::waits_for_disk;
 use crate::base::clock::Moment;
 use crate::base::error::Result;
+use crate::protocol::Claim;
 use crate::protocol::tasks::{now, sleep};
 
 /// If a call has no reply after this time, or after a quarter of its timeout, it is also sent on
@@ -26,6 +29,17 @@ pub(super) struct Links<'a> {
 impl PostgresService {
     pub(super) fn both_links(&self) -> Links<'_> {
         Links { first: &self.main, second: Some(&self.spare) }
+    }
+
+    /// The links that may renew these leases. A long lease's renewal blocks its link for as long as a
+    /// synchronous replica is down, so it leaves the spare to the client's short leases.
+    pub(super) fn links_for(&self, claims: &[Arc<Claim>]) -> Links<'_> {
+        let may_block = claims.iter().any(|claim| waits_for_disk(claim));
+        if may_block && self.context.grants.any_brief() {
+            self.main_only()
+        } else {
+            self.both_links()
+        }
     }
 
     pub(super) fn main_only(&self) -> Links<'_> {

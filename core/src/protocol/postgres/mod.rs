@@ -48,7 +48,7 @@ use self::calls::PostgresService;
 pub(crate) use self::database::Database;
 use self::link::{Link, LinkContext};
 use self::queue::Failure;
-use self::statements::Call;
+use self::statements::{Call, waits_for_disk};
 use super::tasks::{Service, Tasks};
 use super::{Capabilities, Claim, Inspection, Protocol, Request, Response};
 use crate::base::Boxed;
@@ -95,6 +95,20 @@ impl Service for PostgresService {
 
     fn capabilities(&self) -> Capabilities {
         CAPABILITIES
+    }
+
+    /// Renews short leases first and apart from long ones, whose transaction keeps its rows locked
+    /// while it waits for the disk or for a replica.
+    fn split(&self, request: Request) -> Vec<Request> {
+        match request {
+            Request::Extend { claims } if claims.len() > 1 => {
+                let (long, short): (Vec<_>, _) =
+                    claims.into_iter().partition(|claim| waits_for_disk(claim));
+                let parts = [short, long].into_iter().filter(|claims| !claims.is_empty());
+                parts.map(|claims| Request::Extend { claims }).collect()
+            }
+            request => vec![request],
+        }
     }
 
     fn call(
@@ -198,7 +212,7 @@ impl PostgresService {
     }
 
     async fn serve_extend(self: &Arc<Self>, claims: Vec<Arc<Claim>>, deadline: Moment) -> Response {
-        let renewed = self.extend(self.both_links(), &claims, deadline).await;
+        let renewed = self.extend(self.links_for(&claims), &claims, deadline).await;
         if renewed.iter().any(Result::is_ok) {
             self.context.spare_status.warn_once(&self.context.database);
         }

@@ -74,7 +74,7 @@ impl Statement {
 }
 
 /// Whether the grant and the release of this claim wait for the disk.
-fn waits_for_disk(claim: &Claim) -> bool {
+pub(super) fn waits_for_disk(claim: &Claim) -> bool {
     claim.ttl() > BRIEF_TTL
 }
 

@@ -1,11 +1,14 @@
-//! While the synchronous replica is down, nothing that has to be durable is reported as done.
+//! While the synchronous replica is down, nothing that has to be durable is reported as done, and
+//! short leases go on.
 
 use std::thread;
 
-use fencelock_testserver::Session;
+use fencelock::blocking::{Client, Lease};
+use fencelock_testserver::{Session, TestBouncer};
 
+use super::extensions::extend;
 use super::{Stage, await_waiters, connect, eventually};
-use crate::common::{HANG_LIMIT, LONG_TTL};
+use crate::common::{HANG_LIMIT, LONG_TTL, RENEWED_TTL};
 
 const WAITING: &str = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
 
@@ -90,4 +93,78 @@ fn a_cancel_does_not_miss_a_new_lock_whose_commit_waits_for_the_replica() {
     });
     stage.session().run(&cancel);
     assert!(client.inspect("b").unwrap().holders.is_empty());
+}
+
+/// Asserts that a client keeps a short lease for longer than its TTL, while its main connection
+/// waits for the replica, and `renew` makes it renew a long lease.
+fn assert_keeps_short_lease(stage: &Stage, url: &str, renew: impl FnOnce(&Client, &Lease) + Send) {
+    let client = connect(url).unwrap();
+    let long = client.lock("long").ttl(LONG_TTL).acquire().unwrap();
+    lose_replica(stage);
+    let short = client.lock("short").ttl(RENEWED_TTL).acquire().unwrap();
+    let mut session = stage.session();
+    let mut end_ms =
+        || session.number("SELECT until / 1000 FROM fencelock.lock WHERE name = 'short'");
+    let is_held = thread::scope(|scope| {
+        scope.spawn(|| client.lock("export").ttl(LONG_TTL).try_acquire());
+        await_commit_of(stage, "fencelock.acquire");
+        scope.spawn(|| renew(&client, &long));
+        let goal = end_ms() + i64::try_from(RENEWED_TTL.as_millis()).unwrap();
+        eventually("the short lease is renewed or lost", || !short.is_held() || end_ms() > goal);
+        let is_held = short.is_held();
+        set_replica(&mut stage.session(), "");
+        is_held
+    });
+    assert!(is_held, "the short lease is lost");
+    assert!(long.is_held());
+}
+
+#[test]
+fn the_renewal_of_a_long_lease_costs_no_short_one() {
+    let stage = Stage::new();
+    assert_keeps_short_lease(&stage, &stage.server.url(), |_, long| long.renew().unwrap());
+}
+
+#[test]
+fn the_renewal_of_a_long_lease_costs_no_short_one_in_a_small_pool() {
+    let stage = Stage::new();
+    let bouncer = TestBouncer::start_with(&stage.server, "transaction", &["default_pool_size=2"]);
+    assert_keeps_short_lease(&stage, &bouncer.url(), |_, long| long.renew().unwrap());
+}
+
+#[test]
+fn a_drop_ins_long_extension_costs_no_short_lease() {
+    let stage = Stage::new();
+    assert_keeps_short_lease(&stage, &stage.server.url(), |client, long| {
+        let other = connect(&stage.server.url()).unwrap();
+        let second = other.lock("other").ttl(HANG_LIMIT / 2).acquire().unwrap();
+        let token = |lease: &Lease| (lease.name().to_owned(), lease.owner_token());
+        assert_eq!(extend(client, &vec![token(long), token(&second)]), 2);
+    });
+}
+
+/// After a broken connection, all leases are due for renewal at once.
+#[test]
+fn a_short_lease_is_not_renewed_in_one_transaction_with_a_long_one() {
+    let stage = Stage::new();
+    assert_keeps_short_lease(&stage, &stage.server.url(), |_, _| {
+        stage.session().run(
+            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'fencelock'",
+        );
+    });
+}
+
+#[test]
+fn the_error_for_an_unconfirmed_marker_does_not_say_that_the_job_will_be_repeated() {
+    let stage = Stage::new();
+    let client = stage.client();
+    client.lock("a").ttl(LONG_TTL).acquire().unwrap().release().unwrap();
+    let job = |client: &Client| client.lock("job").ttl(RENEWED_TTL).once("1", None);
+    let lease = job(&client).acquire().unwrap();
+    lose_replica(&stage);
+    let error = lease.mark_done_with(None).unwrap_err();
+    set_replica(&mut stage.session(), "");
+    drop(lease);
+    assert!(job(&stage.client()).acquire_timeout(HANG_LIMIT).unwrap().is_done());
+    assert!(error.to_string().contains("may skip it or repeat it"), "{error}");
 }
