@@ -52,10 +52,11 @@ def test_the_doctor_names_the_server_and_a_pooler(url: str, request: pytest.Fixt
     done = fencelock("doctor", "--json", "--url", url)
     findings = [json.loads(line) for line in done.stdout.splitlines()]
     said = "\n".join(found["what"] for found in findings)
-    (error,) = [found["what"] for found in findings if found["level"] == "error"]
+    schema, fsync = [found["what"] for found in findings if found["level"] == "error"]
     assert done.returncode == 1
     assert "is a PostgreSQL 1" in said
-    assert "fsync is off" in error
+    assert "no client installs the schema" in schema
+    assert "fsync is off" in fsync
     assert "a publication has the tables" in said
     assert ("a pooler passes no messages" in said) == ("pgbouncer" in request.node.name)
 

@@ -7,6 +7,7 @@ use crate::output::escape_controls;
 /// The remedy for notifications that don't arrive.
 pub(super) const WITHOUT_POOLER: &str = "connect to the server itself, or give fencelock a pool of its own: renewals need a free session";
 const GRANT: &str = "as the owner of the schema or the database, run: fencelock postgres-schema --grant ROLE | psql -v ON_ERROR_STOP=1 URL";
+const PREPARE_SUBSCRIBERS: &str = "publish only your own tables, or prepare each subscriber (docs/stores/postgres-operations.md) and then run: fencelock postgres-schema | psql -v ON_ERROR_STOP=1 URL";
 /// How full the NOTIFY queue must be for a warning. The server itself warns from this level, too.
 const FULL_QUEUE_PERCENT: u64 = 50;
 
@@ -77,7 +78,10 @@ fn check_schema(info: &Info<'_>) -> Vec<Finding> {
     let [version, newest] =
         ["schema_version", "client_schema_version"].map(|name| text(name).parse::<u32>().ok());
     if version == Some(0) {
-        return vec![if text("may_install") == "true" {
+        return vec![if text("published") == "true" {
+            let what = "no client installs the schema, as its tables would be published";
+            error_finding(what.to_owned(), PREPARE_SUBSCRIBERS)
+        } else if text("may_install") == "true" {
             ok_finding("the first client installs the schema".to_owned())
         } else {
             error_finding("this role may not install the schema".to_owned(), GRANT)

@@ -11,6 +11,8 @@ const CANCELLED: &str = "57014";
 pub(super) const TIMEOUTS: [&str; 2] = [ROW_IS_LOCKED, CANCELLED];
 /// The SQLSTATE of a missing permission.
 pub(super) const FORBIDDEN: &str = "42501";
+/// The SQLSTATE of an installation that was undone, as its tables would be published.
+pub(super) const PUBLISHED: &str = "FL005";
 /// The SQLSTATE of a login that `pg_hba.conf` does not allow, or of an unknown role.
 const HBA_REFUSAL: &str = "28000";
 
@@ -23,9 +25,15 @@ pub(super) const PRIMARY_ADVICE: &str = "name the primary in the URL, or all hos
 
 /// Converts a statement's error. Its transaction was rolled back, unless the result is ambiguous.
 pub(super) fn read(server: &str, error: &ServerError) -> Error {
-    use ErrorKind::{Backend, Denied, InvalidArgument, Unavailable};
+    use ErrorKind::{Backend, Denied, InvalidArgument, Unavailable, Unsupported};
     let (kind, advice) = match error.code.as_str() {
         FORBIDDEN => (Denied, GRANT_ADVICE),
+        PUBLISHED => (
+            Unsupported,
+            "no table was created; publish only your own tables, or prepare each subscriber \
+             (docs/stores/postgres-operations.md) and then run `fencelock postgres-schema | psql -v \
+             ON_ERROR_STOP=1 URL`",
+        ),
         "25006" => (Unavailable, PRIMARY_ADVICE),
         ROW_IS_LOCKED => (Unavailable, LOCKED_ADVICE),
         CANCELLED => (

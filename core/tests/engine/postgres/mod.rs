@@ -16,6 +16,7 @@ mod networks;
 mod new_names;
 mod older_schema;
 mod poolers;
+mod publications;
 mod releases;
 mod repair;
 mod replica_down;

@@ -4,7 +4,7 @@
 DO $install$
 DECLARE
     namespace oid; is_new boolean; installed integer := 0; missing jsonb; lost text[] := '{}'; owner regrole;
-    kept_tables oid[]; kept_functions oid[]; call text; part record; patience text;
+    kept_tables oid[]; kept_functions oid[]; call text; part record; patience text; publication text;
 BEGIN
 PERFORM pg_catalog.pg_advisory_xact_lock(pg_catalog.hashtextextended('fencelock', 7410));
 namespace := (SELECT oid FROM pg_catalog.pg_namespace WHERE nspname = 'fencelock');

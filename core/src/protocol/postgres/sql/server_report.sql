@@ -6,7 +6,10 @@ SELECT concat_ws(chr(10),
     'connections:' || (SELECT sum(numbackends) FROM pg_catalog.pg_stat_database),
     'notify_queue_percent:' || floor(pg_catalog.pg_notification_queue_usage() * 100),
     'published:' || (EXISTS (SELECT FROM pg_catalog.pg_publication WHERE puballtables)
-        OR EXISTS (SELECT FROM pg_catalog.pg_publication_tables WHERE schemaname = 'fencelock')),
+        OR EXISTS (SELECT FROM pg_catalog.pg_publication_tables WHERE schemaname = 'fencelock')
+        -- This finds a published schema without tables. PostgreSQL 14 lacks the catalog.
+        OR EXISTS (SELECT FROM pg_catalog.pg_depend WHERE classid = to_regclass('pg_catalog.pg_publication_namespace')
+            AND refobjid = to_regnamespace('fencelock'))),
     'may_install:' || coalesce(has_schema_privilege(to_regnamespace('fencelock'), 'CREATE'),
         has_database_privilege(current_database(), 'CREATE')),
     'owner:' || (SELECT proowner::regrole::text FROM pg_catalog.pg_proc

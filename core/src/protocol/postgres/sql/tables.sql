@@ -87,3 +87,15 @@ CREATE TABLE IF NOT EXISTS fencelock.tidying (
     after text COLLATE "C" NOT NULL,        -- The name after which tidy() continues.
     floor bigint NOT NULL                   -- No deleted lock had a higher fence.
 ) WITH (fillfactor = 10, vacuum_truncate = off);
+
+-- A subscriber stops at the first row of a table that it lacks. Only an operator can know that the subscribers are prepared, so
+-- a client's installation is undone. The check follows the creation, as an event trigger may publish a table, too.
+IF EXISTS (SELECT FROM jsonb_to_recordset(missing) m (kind text) WHERE kind = 'table') THEN
+    publication := (SELECT min(pubname::text) FROM pg_catalog.pg_publication_tables, jsonb_to_recordset(missing) m (kind text, name text)
+        WHERE schemaname = 'fencelock' AND tablename = m.name AND kind = 'table');
+END IF;
+IF publication IS NOT NULL THEN
+    call := concat('the publication ', publication, ' includes new tables of fencelock, and a subscriber that lacks them stops');
+    IF current_setting('fencelock.installer', true) = 'client' THEN RAISE USING MESSAGE = call, ERRCODE = 'FL005'; END IF;
+    RAISE WARNING USING MESSAGE = call;
+END IF;
