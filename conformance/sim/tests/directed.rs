@@ -41,3 +41,12 @@ pub(crate) fn assert_no_rule_is_broken(plans: impl Iterator<Item = Plan>) {
         }
     }
 }
+
+/// The leader is cut off just before the sessions of the unreachable clients run out. It tells them
+/// that their sessions have expired, but the next leader still has those.
+#[test]
+fn an_expiry_that_zookeeper_has_not_committed_leaves_no_node() {
+    let round = &[("cut-after-request", 9), ("cut-leader", 7)];
+    let plans = plans("zookeeper", &[Feature::LongHolds, Feature::Election], round);
+    assert_no_rule_is_broken(plans.take(8));
+}

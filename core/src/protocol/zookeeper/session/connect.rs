@@ -206,7 +206,21 @@ impl Session {
         }
     }
 
+    /// Starts or resumes the session at one address.
+    ///
+    /// A leader that is cut off reports an expiry that it can't commit. The next leader revives that
+    /// session, whose nodes would block their locks for a whole timeout. So an expiry counts only if
+    /// the server then starts another session, which takes a commit. That one expires unused.
     async fn try_address(&self, server: usize, skip: usize) -> AttemptResult {
+        let ticket = self.state().ticket.clone();
+        let accepted = self.open(server, skip, &ticket).await?;
+        if accepted.is_none() {
+            self.open(server, skip, &Ticket::default()).await?;
+        }
+        Ok(accepted)
+    }
+
+    async fn open(&self, server: usize, skip: usize, ticket: &Ticket) -> AttemptResult {
         let time_limit = (self.state().timeout / DIAL_DIVISOR).max(MIN_DIAL_TIME);
         let deadline = tasks::now() + time_limit;
         let failed = |error, is_reachable| AttemptError {
@@ -216,24 +230,29 @@ impl Session {
         };
         let stream = tasks::connect(self.ensemble.dial(server, skip, deadline)).await;
         let stream = stream.map_err(|error| failed(error, false))?;
-        let accepted = tasks::timeout(time_limit * 2, self.handshake(server, stream)).await;
+        let accepted = tasks::timeout(time_limit * 2, self.handshake(server, stream, ticket)).await;
         let accepted = accepted.unwrap_or_else(|_| Err(self.ensemble.silent(server)));
         accepted.map_err(|error| failed(error, true))
     }
 
-    /// Starts or resumes the session on a new connection. `None` if the session has expired.
-    async fn handshake(&self, server: usize, stream: Stream) -> Result<Option<Accepted>> {
+    /// Resumes the `old` session on a new connection, or starts one. `None` if it has expired.
+    async fn handshake(
+        &self,
+        server: usize,
+        stream: Stream,
+        old: &Ticket,
+    ) -> Result<Option<Accepted>> {
         let sent = tasks::now();
-        let (old, newest) = {
+        let newest = {
             let mut state = self.state();
-            state.last_resumed_on = (state.ticket.id != 0).then_some(server);
+            state.last_resumed_on = (old.id != 0).then_some(server).or(state.last_resumed_on);
             // A server refuses a client that has seen newer transactions than it has. If all do so
             // for a whole timeout, the ensemble has lost its data, so stop sending the last id.
             let is_over = sent.since(state.disconnected_at) > state.timeout;
-            (state.ticket.clone(), if is_over { 0 } else { state.newest })
+            if is_over { 0 } else { state.newest }
         };
         let login = self.ensemble.url.login.as_ref().map(Secret::reveal);
-        let mut connection = ConnectionState::open(&old, self.requested_timeout_ms, newest, login);
+        let mut connection = ConnectionState::open(old, self.requested_timeout_ms, newest, login);
         // A late handshake would prolong the session, and take it from its next connection.
         stream.set_needs_reset(true);
         stream.write(&connection.take_output());
