@@ -164,6 +164,13 @@ impl TestEnsemble {
         version.and_then(|version| version.split('-').next()).unwrap_or("?").to_owned()
     }
 
+    /// Returns the timeout of each session that is connected to the first server.
+    pub fn session_timeouts(&self) -> Vec<Duration> {
+        let response = admin_command(self.members[0].port, "cons").unwrap_or_default();
+        let timeouts = response.split(',').filter_map(|field| field.strip_prefix("to="));
+        timeouts.filter_map(|ms| ms.parse().ok()).map(Duration::from_millis).collect()
+    }
+
     /// Returns the leader's number, if there is a leader.
     pub fn leader(&self) -> Option<usize> {
         (0..self.size()).find(|&number| self.role(number).as_deref() == Some("leader"))

@@ -28,6 +28,10 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
 const WATCH_DELAY: Duration = Duration::from_millis(50);
 /// If there are several sessions, one that was not used for this time is ended.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The TTLs that always get a session of their own, in seconds.
+const ROUND_TTLS: [u64; 11] = [1, 2, 4, 6, 10, 15, 20, 30, 40, 60, 120];
+/// How many sessions may have another TTL. Each is a connection, and a server accepts 60 from a host.
+const MAX_ODD_SESSIONS: usize = 4;
 /// The first pause between retries. It doubles up to one of the limits below.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const MAX_CONNECT_PAUSE: Duration = Duration::from_millis(400);
@@ -38,7 +42,7 @@ pub(crate) struct EnsembleClient {
     weak_self: Weak<Self>,
     pub(super) ensemble: Arc<Ensemble>,
     pub(super) prefix: String,
-    /// The sessions: at least one for each TTL, as the TTL is a session's time-out.
+    /// The sessions, of which [`session_ttl`] chooses one for each claim.
     sessions: Mutex<Vec<Arc<Session>>>,
     contenders: Mutex<FxHashMap<Token, Arc<Contender>>>,
     /// Counts the claims that are withdrawn in the background.
@@ -77,6 +81,18 @@ fn lock_mutex<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock()
 }
 
+/// Returns the TTL of the session for a lock with this TTL, in ms. A session has one timeout, so
+/// computed TTLs have to share sessions. They are rounded down, as a killed holder must not block its
+/// lock for longer than its TTL.
+fn session_ttl(sessions: &[Arc<Session>], ttl_ms: u64) -> u64 {
+    let round = ROUND_TTLS.map(|seconds| seconds * 1000);
+    let odd = sessions.iter().filter(|session| !round.contains(&session.ttl_ms));
+    if odd.clone().count() < MAX_ODD_SESSIONS || odd.clone().any(|odd| odd.ttl_ms == ttl_ms) {
+        return ttl_ms;
+    }
+    round.into_iter().rfind(|&rounded| rounded <= ttl_ms).unwrap_or(round[0])
+}
+
 /// Watches a lease's node for its deletion. The watch is set after a delay, as most leases have ended
 /// by then, and save that request.
 fn watch_own_node(contender: &Arc<Contender>) {
@@ -113,6 +129,7 @@ impl EnsembleClient {
         let quota = {
             let mut sessions = lock_mutex(&self.sessions);
             sessions.retain(|session| !session.has_ended());
+            let ttl_ms = session_ttl(&sessions, ttl_ms);
             let mut fitting = sessions.iter().filter(|session| session.ttl_ms == ttl_ms);
             fitting.find_map(|session| SessionQuota::take(session, bytes)).unwrap_or_else(|| {
                 let begun = self.begin_session(ttl_ms);
@@ -486,8 +503,7 @@ impl EnsembleClient {
         }
     }
 
-    /// Closes an unused session. Otherwise a program that keeps using new TTLs would accumulate
-    /// sessions.
+    /// Closes an unused session, which frees its connection for another TTL.
     fn close_if_unused(&self, session: &Arc<Session>) {
         let mut sessions = lock_mutex(&self.sessions);
         if sessions.len() > 1 && session.unused_for() > IDLE_TIMEOUT && session.reserved.is_zero() {

@@ -94,7 +94,7 @@ pub(super) enum WatchReason {
 
 pub(super) struct Session {
     ensemble: Arc<Ensemble>,
-    /// The TTL of the locks in this session.
+    /// The TTL from which the session's timeout is computed.
     pub(super) ttl_ms: u64,
     /// The session timeout that the client requests, in ms.
     requested_timeout_ms: u64,
