@@ -67,3 +67,4 @@ mod waiters;
 mod watermark;
 #[cfg(target_os = "linux")]
 mod without_pidfd;
+mod zookeeper;

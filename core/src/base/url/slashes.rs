@@ -10,7 +10,8 @@ const ADVICE: &str = "on ZooKeeper a name is no path: put the path into the URL,
 pub(crate) enum Slashes {
     #[default]
     Anywhere,
-    /// `ZooKeeper` without `layout`, where a program may use `a/b` as on any other store.
+    /// `ZooKeeper` without `layout`, where a program may use `a/b` as on any other store, unless
+    /// that path exists on the server.
     NotFirst,
     /// `ZooKeeper` with `layout`, which says that the locks are shared with another library.
     Nowhere,

@@ -8,10 +8,12 @@ use tokio::sync::{Mutex, MutexGuard};
 
 use super::creation::{Creation, Outcome};
 use super::ensemble::Ensemble;
-use super::errors::{no_chroot, other_layout_error, other_recipe_error, sequence_exhausted_error};
+use super::errors::{
+    nested_path_error, no_chroot, other_layout_error, other_recipe_error, sequence_exhausted_error,
+};
 use super::fence::checked_fence;
 use super::label::Label;
-use super::names::{fence_node, slot_node};
+use super::names::{fence_node, nested_node, slot_node};
 use super::protocol::{Code, NewNode, NodeKind, Reply, Request, Stat};
 use super::queue::{Position, Queue};
 use super::quota::SessionQuota;
@@ -169,6 +171,7 @@ impl Contender {
             let queue = self.session.read_queue(children).map_err(|failure| self.error(failure))?;
             self.check_queue(&queue, None)?;
             if queue.would_wait(self.claim.token.mode()) {
+                self.check_nested_path().await?;
                 return busy();
             }
         }
@@ -221,6 +224,18 @@ impl Contender {
         queue
             .conflicting_mode(self.claim.token.mode())
             .map_or(Ok(()), |theirs| Err(mode_conflict(theirs)))
+    }
+
+    /// Fails if the lock's name has a slash, and the path that it spells exists. The lock's own node
+    /// has the slash escaped, so a holder of that path would not see this claim.
+    async fn check_nested_path(&self) -> Result<()> {
+        let Some(path) = nested_node(&self.ensemble.url.chroot, &self.lock) else { return Ok(()) };
+        match self.session.request(Request::Exists(path.clone())).await {
+            // A server denies access only to a node that exists.
+            Ok(_) | Err(Failure::Refused(Code::NO_AUTH)) => Err(nested_path_error(&path)),
+            Err(Failure::Refused(Code::NO_NODE | Code::BAD_ARGUMENTS)) => Ok(()),
+            Err(failure) => Err(self.error(failure)),
+        }
     }
 
     /// Makes the node, and then reads the queue. `None` if the caller has to try again.
@@ -358,6 +373,7 @@ impl Contender {
                 return Ok(Answer::Gone);
             };
             self.check_usable(queue, Some(name))?;
+            self.check_nested_path().await?;
             let place = match (queue.position(name), queue.node_of_other_layout()) {
                 // The owner of a node in another layout does not see this claim, and may hold the
                 // lock.

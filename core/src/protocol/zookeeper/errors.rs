@@ -175,6 +175,19 @@ pub(super) fn other_recipe_error(lock: &str, node: &str) -> Error {
     )
 }
 
+/// The error for a name with a slash, if the path that it spells exists.
+pub(super) fn nested_path_error(path: &str) -> Error {
+    Error::new(
+        ErrorKind::Backend,
+        format!(
+            "the node {path} exists, and a name with a slash would not exclude a program that locks \
+             that path, as with Curator or kazoo"
+        ),
+        "to share that lock, put the node's parent into the URL, and lock the last part; otherwise \
+         choose another name, or delete the node if no program uses it",
+    )
+}
+
 /// The error for a semaphore whose node has another program's data.
 pub(super) fn foreign_data_error(lock: &str) -> Error {
     Error::new(

@@ -41,6 +41,12 @@ pub(super) fn lock_name_of_node(node: &str) -> Option<String> {
     String::from_utf8(percent::decode(node)?).ok()
 }
 
+/// The path that Curator or kazoo would use for the lock with this node, if its name has a slash.
+pub(super) fn nested_node(chroot: &str, lock: &str) -> Option<String> {
+    let node = lock.strip_prefix(chroot).filter(|node| node.contains("%2F"))?;
+    Some(format!("{chroot}{}", lock_name_of_node(node)?))
+}
+
 /// Whether a character needs no escaping in a node's name. The server checks UTF-16, and refuses
 /// surrogates.
 const fn is_plain(letter: char) -> bool {

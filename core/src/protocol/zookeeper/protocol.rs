@@ -153,6 +153,8 @@ pub struct Code(pub i32);
 impl Code {
     /// The server does not know the request.
     pub const UNIMPLEMENTED: Self = Self(-6);
+    /// The request is malformed, as with a path that no node can have.
+    pub const BAD_ARGUMENTS: Self = Self(-8);
     /// There is no such node.
     pub const NO_NODE: Self = Self(-101);
     /// The user may not do that.
