@@ -119,8 +119,14 @@ impl PostgresService {
         match link.send(Call::record_ttl(ttl_ms), deadline).outcome().await {
             Ok(is_due) if is_due.text() == "t" => self.tidy(),
             Ok(_) => {}
-            // Another client's `use()` has locked the row while it waits for the disk.
-            Err(failure) if failure.timed_out && has_time_for_retry(deadline) => {}
+            // Another client's `use()` has locked the row while it waits for the disk or a replica.
+            Err(failure) if failure.timed_out => {
+                // The role may lack the permission, and then the wait ends with the replica's return.
+                let _ = link.send(Call::end_replica_wait(), deadline).outcome().await;
+                if !has_time_for_retry(deadline) {
+                    return Err(failure.error.not_done());
+                }
+            }
             Err(failure) => return Err(failure.error.not_done()),
         }
         Ok(())

@@ -146,6 +146,18 @@ impl Call {
         Self::unprepared(sql, [session]).urgent().allow_late_arrival()
     }
 
+    /// Ends the wait for a synchronous replica in another session's `use()`, which then commits
+    /// without it. That session's client would do the same at its timeout, unless it was killed or is
+    /// behind a pooler.
+    pub(super) fn end_replica_wait() -> Self {
+        let sql = "SELECT count(pg_cancel_backend(pid)) FROM pg_catalog.pg_stat_activity \
+            WHERE wait_event = 'SyncRep' AND datname = current_database() \
+            AND query_start < clock_timestamp() - interval '1 s' AND pid IN (SELECT pid \
+            FROM pg_catalog.pg_locks WHERE relation = to_regclass('fencelock.used') \
+            AND mode = 'RowExclusiveLock')";
+        Self::unprepared(sql, []).urgent().allow_late_arrival()
+    }
+
     /// Lists a page of lock names.
     pub(super) fn names(values: [Option<String>; 7]) -> Self {
         let call = Self::unprepared(include_str!("sql/names.sql"), []);

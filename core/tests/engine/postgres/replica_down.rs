@@ -143,6 +143,26 @@ fn a_drop_ins_long_extension_costs_no_short_lease() {
     });
 }
 
+#[test]
+fn the_first_long_ttl_of_a_killed_client_stops_no_short_lock() {
+    let stage = Stage::new();
+    let bouncer = TestBouncer::start_with(&stage.server, "transaction", &[]);
+    for (url, longer_ms) in [(stage.server.url(), 20_000), (bouncer.url(), 30_000)] {
+        let lock = connect(&url).unwrap().lock("short").ttl(RENEWED_TTL);
+        lock.acquire().unwrap().release().unwrap();
+        // A minute later, the next acquire has to note again that locks are in use.
+        stage.session().run("UPDATE fencelock.boot SET marked = 0");
+        lose_replica(&stage);
+        thread::scope(|scope| {
+            scope.spawn(|| stage.session().run(&format!("SELECT fencelock.use({longer_ms})")));
+            await_commit_of(&stage, "fencelock.use");
+            let acquired = lock.acquire_timeout(HANG_LIMIT);
+            set_replica(&mut stage.session(), "");
+            acquired.unwrap().release().unwrap();
+        });
+    }
+}
+
 /// After a broken connection, all leases are due for renewal at once.
 #[test]
 fn a_short_lease_is_not_renewed_in_one_transaction_with_a_long_one() {
