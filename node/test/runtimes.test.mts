@@ -9,7 +9,17 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, type TestContext, test } from "node:test";
 import { TLSSocket } from "node:tls";
-import { client, closedPort, HANG_LIMIT, PACKAGE, RUNTIMES, serve, server } from "./server.mjs";
+import {
+    client,
+    closedPort,
+    eventually,
+    HANG_LIMIT,
+    PACKAGE,
+    RUNTIMES,
+    serve,
+    server,
+    startServer,
+} from "./server.mjs";
 
 serve();
 
@@ -254,4 +264,62 @@ for (const runtime of ALL) {
         assert.equal(await runIn(runtime, program), "");
         assert.deepEqual(await Promise.all(endings), ["closed", "ECONNRESET", "ECONNRESET", "ECONNRESET"]);
     });
+}
+
+/** The states of a socket in Linux's table. */
+const ESTABLISHED = "01";
+const SYN_SENT = "02";
+const onLinux = { skip: process.platform !== "linux" };
+
+/** Counts the sockets that lead to a port, and are in a state. */
+function countSockets(port: number, state: string): number {
+    const columns = `:${port.toString(16).toUpperCase().padStart(4, "0")} ${state} `;
+    return readFileSync("/proc/net/tcp", "utf8").split(columns).length - 1;
+}
+
+test("node probes the connection to Redis each second, and allows 60 lost probes", async () => {
+    const program = `import { Socket } from "node:net";
+        const { setKeepAlive } = Socket.prototype;
+        Socket.prototype.setKeepAlive = function (...settings) {
+            console.log(...settings);
+            return setKeepAlive.apply(this, settings);
+        };
+        await connect();`;
+    assert.equal(await runIn("node", program), "true 1000 1000 60\n");
+});
+
+for (const runtime of ALL) {
+    for (const host of ["127.0.0.1", "localhost"]) {
+        test(`${runtime} begins further handshakes with a silent ${host}, and keeps one`, onLinux, async (t) => {
+            const silent = await startServer("--tcp-backlog", "1");
+            t.after(silent.stop);
+            silent.process.kill("SIGSTOP");
+            // Two connections fill the backlog, so that the kernel drops further connection requests.
+            const filling = [dial(silent.port, "127.0.0.1"), dial(silent.port, "127.0.0.1")];
+            await Promise.all(filling.map((socket) => once(socket, "connect")));
+            const program = `import sockets from ${JSON.stringify(join(PACKAGE, "dist/wasm/sockets.js"))};
+                const keepAlive = setInterval(() => {}, 1000);
+                const connection = sockets.dial({ host: "${host}", port: ${silent.port}, probes_often: true }, {
+                    onOpen() {
+                        console.log("open");
+                        connection.write(new TextEncoder().encode("BLPOP end 0\\r\\n"));
+                    },
+                    onData: () => connection.close(),
+                    onBroken() {
+                        console.log("closed");
+                        clearInterval(keepAlive);
+                    },
+                });`;
+            const output = runIn(runtime, program);
+            const count = (state: string) => countSockets(silent.port, state);
+            await eventually(() => count(SYN_SENT) >= 3, "three handshakes");
+            for (const socket of filling) {
+                socket.destroy();
+            }
+            silent.process.kill("SIGCONT");
+            await eventually(() => count(SYN_SENT) === 0 && count(ESTABLISHED) === 1, "a single connection");
+            await silent.command("LPUSH end 1");
+            assert.equal(await output, "open\nclosed\n");
+        });
+    }
 }

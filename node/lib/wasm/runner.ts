@@ -15,6 +15,8 @@ export interface Address {
     path?: string;
     /** How many of the host's addresses to try last, as they have just answered in another protocol. */
     skip?: number;
+    /** Whether to send a keepalive probe, or begin a further TCP handshake, about each second. */
+    probes_often?: boolean;
     tls?: TlsSettings;
 }
 

@@ -1,15 +1,21 @@
 /** Connections over `node:net` and `node:tls`. */
 
 import { createPrivateKey, X509Certificate } from "node:crypto";
-import { connect, type NetConnectOpts, type Socket } from "node:net";
+import { connect, isIP, type NetConnectOpts, type Socket } from "node:net";
 import * as tls from "node:tls";
-import { queueMicrotask } from "../base/globals.js";
+import { clearInterval, queueMicrotask, setInterval } from "../base/globals.js";
 import { messageOf } from "./instance.js";
 import { type Address, Cause, type Connection, type ConnectionHandler, type TlsSettings } from "./runner.js";
 import { lookupOptions, noteSilence } from "./silent-addresses.js";
 
 const NEXT_ADDRESS_DELAY_MS = 250;
+/** With `probes_often`, the time between TCP handshakes that get no answer. Most kernels repeat their own only after 1, 3 and 7 s. */
+const NEXT_HANDSHAKE_DELAY_MS = 900;
 const KEEP_ALIVE_MS = 30_000;
+/** With `probes_often`, the idle time before a keepalive probe, and the time between probes. */
+const PROBE_INTERVAL_MS = 1000;
+/** How many of those probes may be lost, so that a brief network split ends no connection. */
+const PROBE_COUNT = 60;
 const READ_BUFFER_SIZE = 65_536;
 
 /** Whether to use `onread`, which passes received bytes to the module without the overhead of streams. */
@@ -91,7 +97,10 @@ class SocketConnection implements Connection {
     /** The plain socket, or the TLS socket that wraps it. The `close` of a replaced socket is ignored. */
     #socket: Socket;
     /** The socket below any TLS. Node and Deno can reset only this one, so TLS never opens its own. */
-    readonly #plain: Socket;
+    #plain: Socket;
+    /** The sockets whose TCP handshakes are running. The first that connects or fails becomes `#plain`. */
+    readonly #handshakes = new Set<Socket>();
+    #handshakeTimer: NodeJS.Timeout | undefined;
     /** The IP address that has accepted this connection, until it answers. */
     #unanswered: string | undefined;
     readonly #address: Address;
@@ -105,6 +114,38 @@ class SocketConnection implements Connection {
         readonly handler: ConnectionHandler,
     ) {
         this.#address = address;
+        this.#plain = this.#socket = this.#beginHandshake();
+        if (address.probes_often) {
+            // The handshake begins only after the look-up. Further look-ups would just queue up behind a slow one.
+            if (isIP(address.host ?? "")) {
+                this.#repeatHandshakes();
+            } else {
+                this.#plain.once("lookup", () => this.#repeatHandshakes());
+            }
+        }
+    }
+
+    /** Begins further handshakes until one ends. The earlier ones go on, as a slow link may still answer them. */
+    #repeatHandshakes(): void {
+        if (this.#handshakes.size > 0) {
+            this.#handshakeTimer = setInterval(() => this.#beginHandshake(), NEXT_HANDSHAKE_DELAY_MS).unref();
+        }
+    }
+
+    /** Continues with this socket, and abandons the other handshakes. Does nothing once a socket is chosen. */
+    #choose(socket: Socket): void {
+        if (this.#handshakes.delete(socket)) {
+            this.#plain = this.#socket = socket;
+            clearInterval(this.#handshakeTimer);
+            for (const other of this.#handshakes) {
+                other.destroy();
+            }
+            this.#handshakes.clear();
+        }
+    }
+
+    #beginHandshake(): Socket {
+        const address = this.#address;
         const options = {
             ...(address.path === undefined ? { host: address.host, port: address.port } : { path: address.path }),
             noDelay: true,
@@ -114,24 +155,32 @@ class SocketConnection implements Connection {
             autoSelectFamilyAttemptTimeout: NEXT_ADDRESS_DELAY_MS,
             ...lookupOptions(address),
         } as NetConnectOpts;
+        let socket: Socket;
         if (usesOnread && address.tls === undefined) {
             const callback = (length: number, buffer: Uint8Array) => {
                 this.#onData(buffer.subarray(0, length));
                 return true;
             };
-            this.#plain = connect({ ...options, onread: { buffer: new Uint8Array(READ_BUFFER_SIZE), callback } });
+            socket = connect({ ...options, onread: { buffer: new Uint8Array(READ_BUFFER_SIZE), callback } });
         } else {
-            this.#plain = connect(options).on("data", this.#onData);
+            socket = connect(options).on("data", this.#onData);
         }
-        this.#socket = this.#plain;
-        this.#watch(false, () => {
-            this.#unanswered = this.#plain.remoteAddress;
+        this.#handshakes.add(socket);
+        socket.once("error", () => this.#choose(socket));
+        this.#watch(socket, false, () => {
+            this.#choose(socket);
+            if (address.probes_often) {
+                // Bun, and Node before 26.4, always probe ten times, a second apart. Deno keeps the system's interval and count.
+                socket.setKeepAlive(true, PROBE_INTERVAL_MS, PROBE_INTERVAL_MS, PROBE_COUNT);
+            }
+            this.#unanswered = socket.remoteAddress;
             if (address.tls === undefined) {
-                handler.onOpen();
+                this.handler.onOpen();
             } else {
-                this.#wrapInTls(address.tls, () => handler.onOpen());
+                this.#wrapInTls(address.tls, () => this.handler.onOpen());
             }
         });
+        return socket;
     }
 
     #noteEnd(): void {
@@ -141,9 +190,8 @@ class SocketConnection implements Connection {
         }
     }
 
-    /** Reports when the current socket opens and closes. */
-    #watch(isTls: boolean, onOpen: () => void): void {
-        const socket = this.#socket;
+    /** Reports when a socket opens, and when it closes if it is the current one by then. */
+    #watch(socket: Socket, isTls: boolean, onOpen: () => void): void {
         // Only pending operations keep the process alive.
         socket.unref();
         let isOpen = false;
@@ -185,7 +233,7 @@ class SocketConnection implements Connection {
         try {
             const socket = connectTls(plain, settings).on("data", this.#onData);
             this.#socket = socket;
-            this.#watch(true, () => onHandshake(socket));
+            this.#watch(socket, true, () => onHandshake(socket));
         } catch (error) {
             // Setting up TLS throws for an unreadable key, for example.
             queueMicrotask(() => this.handler.onBroken(Cause.OTHER, messageOf(error)));
@@ -198,6 +246,7 @@ class SocketConnection implements Connection {
     }
 
     close(): void {
+        this.#choose(this.#plain);
         this.#noteEnd();
         this.#socket.destroy();
     }
