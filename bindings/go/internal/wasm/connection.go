@@ -27,6 +27,8 @@ type endpoint struct {
 	Port int          `json:"port"`
 	Path string       `json:"path"`
 	TLS  *tlsSettings `json:"tls"`
+	// ProbesOften asks for a keepalive probe, or a further TCP handshake, about each second.
+	ProbesOften bool `json:"probes_often"`
 }
 
 // connection is a network connection that the module has requested. A background goroutine opens it, and reads it unless

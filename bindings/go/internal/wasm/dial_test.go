@@ -16,7 +16,7 @@ func TestEachAddressIsTriedUntilOneAnswers(t *testing.T) {
 		all = append(all, listener.Addr().String())
 	}
 	for attempt, want := range []int{0, 1, 2, 0, 1, 1} {
-		conn, err := dialFirst(t.Context(), append([]string(nil), all...))
+		conn, err := dialFirst(t.Context(), append([]string(nil), all...), false)
 		testredis.Must(t, err)
 		if got := conn.RemoteAddr().String(); got != all[want] {
 			t.Fatalf("attempt %d reached %s, want %s", attempt, got, all[want])
