@@ -88,6 +88,7 @@ fn spec(name: &[u8]) -> Option<CommandSpec> {
         b"EXISTS" => spec(-2, read, |call| Ok(call.exists())),
         b"PTTL" => spec(2, read, |call| Ok(call.pttl())),
         b"PEXPIRE" => spec(-3, write, |call| call.pexpire()),
+        b"SCAN" => spec(-2, read, |call| call.scan()),
         b"TIME" => spec(1, read, |call| Ok(call.time())),
         b"INFO" => {
             spec(-1, read, |call| Ok(Reply::Text(call.keyspace.info.clone().unwrap_or_default())))
@@ -151,10 +152,17 @@ pub(crate) fn call_from_script(
         let message = "ERR Wrong number of args calling Redis command from script";
         return Ok(Reply::Error(message.to_owned()));
     }
+    if keyspace.denies_channels && args[0].ends_with(b"PUBLISH") {
+        let message = "ERR The user executing the script can't publish to the specified channel";
+        return Ok(Reply::Error(message.to_owned()));
+    }
     if spec.write && keyspace.is_read_only {
         return Ok(Reply::Error(
             "READONLY You can't write against a read only replica.".to_owned(),
         ));
+    }
+    if spec.write && keyspace.lacks_replicas {
+        return Ok(Reply::Error("NOREPLICAS Not enough good replicas to write.".to_owned()));
     }
     if spec.deny_oom && !*dirty && keyspace.is_out_of_memory() {
         return Ok(Reply::Error(OOM.to_owned()));
@@ -209,6 +217,17 @@ fn range(from: i64, until: i64, length: usize) -> std::ops::Range<usize> {
     let (from, until) = (place(from).max(0), place(until).min(length - 1));
     let index = |at: i64| usize::try_from(at).unwrap_or(0);
     if from > until { 0..0 } else { index(from)..index(until + 1) }
+}
+
+/// Whether a key matches a pattern whose only special characters are `*` and `\`.
+fn matches_pattern(pattern: &[u8], key: &[u8]) -> bool {
+    match pattern {
+        [] => key.is_empty(),
+        [b'*', rest @ ..] => (0..=key.len()).any(|at| matches_pattern(rest, &key[at..])),
+        [b'\\', byte, rest @ ..] | [byte, rest @ ..] => {
+            key.first() == Some(byte) && matches_pattern(rest, &key[1..])
+        }
+    }
 }
 
 /// A command that is being executed.
@@ -378,6 +397,21 @@ impl<'a> Call<'a> {
             Some(entry) => entry.expires = Some(last),
         }
         Ok(Reply::Int(1))
+    }
+
+    /// Supports only `SCAN 0 MATCH pattern COUNT count`. It returns all keys at once, as a server may.
+    fn scan(&mut self) -> Outcome {
+        let [_, cursor, _, pattern, _, count] = self.args else { return Err(self.unsupported()) };
+        let has_options = self.word(2) == b"MATCH" && self.word(4) == b"COUNT";
+        if **cursor != *b"0" || !has_options || pattern.iter().any(|byte| b"?[".contains(byte)) {
+            return Err(self.unsupported());
+        }
+        if integer(count)? < 1 {
+            return Err(syntax_error());
+        }
+        let keys = self.keyspace.keys.keys().filter(|key| matches_pattern(pattern, key));
+        let keys = Reply::Array(keys.cloned().map(Reply::Text).collect());
+        Ok(Reply::Array(vec![Reply::text(b"0"), keys]))
     }
 
     fn time(&mut self) -> Reply {

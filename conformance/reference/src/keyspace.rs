@@ -60,6 +60,7 @@ pub struct Published {
 /// collection is ordered. A real server may keep an expired key until it is accessed, and show it
 /// again if the clock steps back; this one never does.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct Keyspace {
     pub(crate) keys: BTreeMap<Bytes, Entry>,
     now_us: i64,
@@ -68,6 +69,8 @@ pub struct Keyspace {
     pattern_subscribers: BTreeSet<Connection>,
     out_of_memory: bool,
     pub(crate) is_read_only: bool,
+    pub(crate) lacks_replicas: bool,
+    pub(crate) denies_channels: bool,
     pub(crate) info: Option<Bytes>,
 }
 
@@ -107,6 +110,16 @@ impl Keyspace {
     /// Makes every write of a script fail, as on a replica.
     pub fn set_read_only(&mut self, is_read_only: bool) {
         self.is_read_only = is_read_only;
+    }
+
+    /// Makes every write of a script fail, as under a `min-replicas-to-write` that is not met.
+    pub fn set_lacks_replicas(&mut self, lacks_replicas: bool) {
+        self.lacks_replicas = lacks_replicas;
+    }
+
+    /// Makes every message of a script fail, as for a user without channels.
+    pub fn set_denies_channels(&mut self, denies_channels: bool) {
+        self.denies_channels = denies_channels;
     }
 
     /// Sets the reply to `INFO`, for any section.

@@ -19,7 +19,7 @@ pub mod sets;
 pub mod sharing;
 
 pub use embedded::Embedded;
-pub use keyspace::{Bytes, Connection, Data, Keyspace, Published};
+pub use keyspace::{Bytes, Connection, Data, Entry, Keyspace, Published};
 pub use locks::LockBackend;
 pub use lua::Scripts;
 pub use oracle::Oracle;
