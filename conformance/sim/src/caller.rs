@@ -5,6 +5,7 @@ mod jobs;
 mod lengths;
 mod outcomes;
 mod passing;
+mod pauses;
 mod sets;
 
 use std::rc::Rc;
@@ -35,8 +36,6 @@ use crate::world::Context;
 pub(crate) const RESPONSE_TIMEOUT: Duration = ms(5_000);
 /// What a holder adds to a fixed expiry.
 const ADDITION: Duration = ms(500);
-/// A call waits for the default recovery pause if at most this much of it is left.
-const AWAITED_PAUSE: Duration = ms(1_200);
 /// How long after its time limit a call may end.
 const SLACK: Duration = ms(1_000);
 
@@ -84,7 +83,9 @@ enum Step {
 pub(crate) struct Call {
     pub(crate) id: u32,
     began: Duration,
-    /// When the call must have ended.
+    /// When the call must have ended by its own time limit.
+    own_deadline: Duration,
+    /// When the call must have ended, with what the faults may add.
     pub(crate) deadline: Duration,
     /// The call's result, until the caller runs.
     pub(crate) result: Option<Event>,
@@ -114,7 +115,7 @@ enum Handle {
 
 impl Caller {
     pub(crate) fn new(id: CallerId, role: Role, mut rng: Rng, now: Duration) -> Self {
-        let next = if role == Role::Probe { now } else { role.next_start(&mut rng, now) };
+        let next = if role.acts_once() { now } else { role.next_start(&mut rng, now) };
         Self {
             id,
             role,
@@ -165,13 +166,13 @@ impl Caller {
         // The client's clock may be 1 % slow.
         let deadline = now.saturating_add(limit).saturating_add(limit / 100 + SLACK);
         self.called = now;
-        self.call = Some(Call { id, began: now, deadline, result: None });
+        self.call = Some(Call { id, began: now, own_deadline: deadline, deadline, result: None });
         id
     }
 
     fn start(&mut self, process: &mut Process, cx: &mut Context<'_>) {
         let now = cx.io.now;
-        if process.is_closing() || now >= WORK_TIME && self.role != Role::Probe {
+        if process.is_closing() || now >= WORK_TIME && !self.role.acts_once() {
             return;
         }
         let mut task = match self.given_up.take() {
@@ -277,7 +278,7 @@ impl Caller {
         cx.history.acquires.finish(self.id, cx.io.now);
         (self.step, self.task, self.released, self.extension) = (Step::Start, None, None, None);
         self.set = None;
-        let is_over = self.role == Role::Probe;
+        let is_over = self.role.acts_once();
         self.next =
             if is_over { Duration::MAX } else { self.role.next_start(&mut self.rng, cx.io.now) };
     }
@@ -550,28 +551,7 @@ impl Caller {
                 call.deadline = call.deadline.max(now + RESPONSE_TIMEOUT + SLACK);
             }
         }
-        // A periodic job makes its attempt at the end of a recovery pause.
-        if let (Step::Acquire, Some(_), Some(call)) = (self.step, self.period(), &mut self.call) {
-            let subject = Subject::new(self.id.client, crate::timers::JOB, Access::Exclusive);
-            for pause in cx.io.disturbances.affecting(subject, self.called, now) {
-                if pause.delays_jobs {
-                    call.deadline = call.deadline.max(pause.until + RESPONSE_TIMEOUT * 3 + SLACK);
-                }
-            }
-        }
-        // An acquire that would fail shortly before the default pause ends tries again after it.
-        if let (Step::Acquire, Some((task, _)), Some(call)) =
-            (self.step, &self.task, &mut self.call)
-        {
-            let subject = Subject::new(self.id.client, &task.names[0], task.access(0));
-            let requests = u32::try_from(task.names.len()).unwrap_or(1) + u32::from(task.is_job());
-            for pause in cx.io.disturbances.affecting(subject, self.called, now) {
-                if pause.delays_acquires && pause.until <= now + AWAITED_PAUSE + SLACK {
-                    let last_try = AWAITED_PAUSE + RESPONSE_TIMEOUT * requests;
-                    call.deadline = call.deadline.max(pause.until + last_try + SLACK);
-                }
-            }
-        }
+        self.allow_for_pauses(cx);
         // After its time limit, a set with a fixed expiry still tries each remaining lock once. A fault
         // can delay each of those requests.
         if let (Step::Acquire, Some((task, began)), Some(call)) =

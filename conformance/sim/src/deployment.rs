@@ -28,6 +28,16 @@ pub trait Deployment {
         None
     }
 
+    /// The number of primaries over which the locks are spread.
+    fn primaries(&self) -> usize {
+        1
+    }
+
+    /// The index of a lock's primary among those.
+    fn primary_of_lock(&self, _lock: &str) -> usize {
+        0
+    }
+
     /// The holders and waiters of a lock, by the servers that are in charge; `None` while no server
     /// can tell.
     fn lock_state(&self, lock: &str, now: Duration) -> Option<LockState>;
@@ -92,6 +102,11 @@ pub trait Deployment {
     /// Starts one of the [`Profile::faults`], and [reports](Io::disturb) its effects. The
     /// deployment ends the fault by itself, within the fault's length.
     fn inject(&mut self, io: &mut Io, fault: &Fault);
+
+    /// Whether the servers have data that goes away only when a client tries a further lock.
+    fn needs_sweep(&self) -> bool {
+        false
+    }
 
     /// Describes the locks, waiters and other data that should be gone when no client is at work.
     /// The one marker of the periodic job stays.

@@ -85,12 +85,12 @@ pub struct Disturbance {
     pub returns: Vec<(usize, Duration)>,
     /// Whether that pause outlasts every lease, so that also a late holder overlaps no other.
     pub outlasts_leases: bool,
+    /// Whether Redis refuses writes. A recovery pause then begins only after the fault.
+    pub refuses_writes: bool,
     /// Whether Redis evicts keys that have an expiry. Only a lock with a fixed expiry may be lost.
     pub evicts: bool,
     /// Whether this is a client's recovery pause on Redis.
     pub pauses_grants: bool,
-    /// Whether that is the default pause, whose end a call waits for instead of failing.
-    pub delays_acquires: bool,
     /// Whether this is a recovery pause on any backend, whose end a periodic job waits for.
     pub delays_jobs: bool,
     /// Whether a lease may not be restorable in that pause. It must still overlap no other.
@@ -211,7 +211,9 @@ impl Disturbances {
             let end = one.until.max(one.from + one.outage).saturating_add(RETRY_TIME);
             // An attempt to connect that has begun in the fault may have to time out.
             let end = if one.blocks_connections { end.saturating_add(AFTERMATH) } else { end };
+            let postpones_pause = one.refuses_writes && one.from <= loss.until;
             !std::ptr::eq(one, loss)
+                && !postpones_pause
                 && (lasts || one.fails_requests || !one.outage.is_zero())
                 && back_at.is_none_or(|at| at <= one.until)
                 && loss.restores_until < end.saturating_add(RESTORE_TIME)

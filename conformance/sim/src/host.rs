@@ -176,13 +176,19 @@ impl Process {
         });
     }
 
-    fn connect(&mut self, number: usize, connection: u32, to: &Address, cx: &mut Context<'_>) {
+    fn connect(
+        &mut self,
+        (number, connection): (usize, u32),
+        to: &Address,
+        probes_often: bool,
+        cx: &mut Context<'_>,
+    ) {
         let node = match to {
             Address::Host((host, port)) => cx.deployment.resolve(host, *port),
             Address::Socket(_) => None,
         };
         let Some(node) = node else { panic!("no node listens at {to:?}") };
-        let socket = cx.io.network.connect(number, node, cx.io.now);
+        let socket = cx.io.network.connect_with(number, node, probes_often, cx.io.now);
         cx.io.note_on(socket, || "connects".to_owned());
         self.sockets.insert(connection, socket);
     }
@@ -206,7 +212,8 @@ impl Host {
         }
     }
 
-    fn start(&mut self, cx: &mut Context<'_>) {
+    /// Starts a process without callers.
+    fn start_process(&mut self, cx: &mut Context<'_>) {
         let (now, plan, number) = (cx.io.now, cx.plan, self.number);
         // The guarantees allow a client's clock to be up to 1 % slower than the server's.
         let rate = self.rng.pick(&[1_000_000, 1_000_000, 991_000, 1_020_000]);
@@ -252,6 +259,14 @@ impl Host {
             let (call, moment) = (process.next_call(), process.moment(now));
             process.client.connect(call, moment);
         }
+        self.process = Some(process);
+    }
+
+    /// Starts a process with the callers of the plan.
+    fn start(&mut self, cx: &mut Context<'_>) {
+        self.start_process(cx);
+        let plan = cx.plan;
+        let number = self.number;
         let mut roles = vec![Role::Worker; 1 + self.rng.index(3)];
         roles.extend(plan.has(Feature::Election).then_some(Role::Candidate));
         roles.extend(plan.has(Feature::LongHolds).then_some(Role::LongHolder));
@@ -260,10 +275,18 @@ impl Host {
         }
         roles.extend(plan.extra_roles(number));
         roles.extend(plan.timer_roles(number));
-        self.process = Some(process);
         for role in roles {
-            self.add_caller(role, now);
+            self.add_caller(role, cx.io.now);
         }
+    }
+
+    /// Adds a caller after the run, and starts a process for it if none is running.
+    pub(crate) fn add_visitor(&mut self, role: Role, cx: &mut Context<'_>) {
+        if self.process.is_none() {
+            self.start_process(cx);
+        }
+        self.add_caller(role, cx.io.now);
+        self.next = cx.io.now;
     }
 
     fn add_caller(&mut self, role: Role, now: Duration) {
@@ -496,7 +519,7 @@ impl Host {
             };
             match event {
                 Event::Connect { connection, place, .. } => {
-                    process.connect(self.number, connection, &place, cx);
+                    process.connect((self.number, connection), &place, false, cx);
                 }
                 Event::StartTls { .. } => panic!("the simulated servers have no TLS"),
                 Event::CredentialsWanted { call } => {

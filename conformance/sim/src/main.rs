@@ -23,6 +23,7 @@ sim --seed SEED [--backend NAME] [--timeline]                      repeats one r
 --periodic    runs only the seeds with a periodic job
 --pause       runs only the seeds with recovery_pause=10s
 --eviction    runs only the seeds whose Redis evicts keys
+--outages     runs only the seeds whose Redis may refuse writes, fill up or vanish
 --sets        runs only the seeds in which most acquires have several locks
 --load NAME   tests flow control: PileUp overloads slow servers, SmallWindow a window of 1
 --threads N   searches on this many threads
@@ -91,6 +92,7 @@ fn parse() -> Result<Options, String> {
             "--periodic" => options.needed_feature = Some(Feature::Periodic),
             "--pause" => options.needed_feature = Some(Feature::RecoveryPause),
             "--eviction" => options.needed_feature = Some(Feature::Eviction),
+            "--outages" => options.needed_feature = Some(Feature::BriefClients),
             "--sets" => options.needed_feature = Some(Feature::Sets),
             "--help" => return Err("Runs fencelock's client under simulated faults.".to_owned()),
             _ => return Err(format!("unknown option {word}")),

@@ -3,6 +3,7 @@
 
 mod aimed;
 mod losses;
+mod vanishing;
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -59,6 +60,12 @@ pub(crate) struct Socket {
     lag: Duration,
     /// The first packet to the node that was lost, and when the client's kernel sends it again.
     lost: Option<(u64, Duration)>,
+    /// Whether the client has asked for a keepalive probe in each second.
+    probes_often: bool,
+    /// When a new host answers, if the connection's own has vanished and no request was sent since.
+    idle_without_host_until: Option<Duration>,
+    /// The packet by which that host resets the connection, and the arrival of the packet before it.
+    pending_reset: Option<(u64, Duration)>,
 }
 
 /// A rule that delays packets for a time.
@@ -80,6 +87,8 @@ pub(crate) enum HoldKind {
     NodeStalled,
     ClientPaused,
     NoNewConnections,
+    /// No host answers a handshake, which the client repeats with pauses.
+    Vanished,
     /// New connections fail at once.
     Refused,
     /// Each packet takes up to this much longer.
@@ -106,6 +115,7 @@ impl Hold {
             HoldKind::ClientPaused => !is_to_node,
             // The end of a connection must not overtake its start.
             HoldKind::NoNewConnections
+            | HoldKind::Vanished
             | HoldKind::Refused
             | HoldKind::Slow(_)
             | HoldKind::Split
@@ -162,6 +172,16 @@ impl Network {
     }
 
     pub(crate) fn connect(&mut self, client: usize, node: NodeId, now: Duration) -> SocketId {
+        self.connect_with(client, node, false, now)
+    }
+
+    pub(crate) fn connect_with(
+        &mut self,
+        client: usize,
+        node: NodeId,
+        probes_often: bool,
+        now: Duration,
+    ) -> SocketId {
         let id = SocketId::try_from(self.sockets.len()).unwrap_or(SocketId::MAX);
         let mut socket = Socket {
             client,
@@ -174,10 +194,14 @@ impl Network {
             last_arrival: [now; 2],
             lag: self.rng.millis(0..2),
             lost: None,
+            probes_often,
+            idle_without_host_until: None,
+            pending_reset: None,
         };
         for hold in self.holds.iter().filter(|hold| hold.until > now) {
             let opens_at = match hold.kind {
                 HoldKind::NoNewConnections => hold.until,
+                HoldKind::Vanished => socket.next_handshake(hold.until),
                 HoldKind::Flaky => hold.until.min(now + self.rng.millis(0..500)),
                 _ => continue,
             };
@@ -219,6 +243,7 @@ impl Network {
         let arrival = arrival + delay.unwrap_or_default();
         if is_request {
             self.note_loss(id, hit, arrival, now);
+            self.note_unanswered_request(id, now);
         }
         match payload {
             Payload::Data(bytes) if splits => {

@@ -119,6 +119,14 @@ pub enum Feature {
     FirstPause,
     /// A user of Redis who may not run `INFO`.
     NoInfo,
+    /// A user of Redis who may use no channel, so that waiters poll.
+    NoChannels,
+    /// After the run, Redis restarts, and then clients that live for a second follow each other.
+    BriefClients,
+    /// After the run, the host of Redis vanishes under an idle holder.
+    SilentHost,
+    /// After the run, Redis refuses an idle client for a minute.
+    RefusedClient,
     /// Servers of Redis with the policy `volatile-lru`, which the fault `evict` needs.
     Eviction,
     /// Clients with a window of one request; see [`Load::SmallWindow`].
@@ -250,6 +258,7 @@ impl Plan {
         .with_recovery_pause()
         .with_eviction()
         .with_sets()
+        .with_outages()
     }
 
     /// Gives sets to a sixth of the plans for Redis and PostgreSQL.
@@ -276,7 +285,12 @@ impl Plan {
     }
 
     /// Adds a fault at a random time, and returns it.
-    fn add_fault(&mut self, name: &'static str, lengths: Range<u64>, rng: &mut Rng) -> Fault {
+    pub(crate) fn add_fault(
+        &mut self,
+        name: &'static str,
+        lengths: Range<u64>,
+        rng: &mut Rng,
+    ) -> Fault {
         let length = rng.millis(lengths);
         let at = rng.millis(0..60_000).min(WORK_TIME.saturating_sub(length));
         let fault = Fault { name, at, length, seed: rng.bits() };
@@ -284,7 +298,7 @@ impl Plan {
         fault
     }
 
-    fn insert_fault(&mut self, fault: Fault) {
+    pub(crate) fn insert_fault(&mut self, fault: Fault) {
         self.faults.insert(self.faults.partition_point(|other| other.at <= fault.at), fault);
     }
 

@@ -27,6 +27,9 @@ pub(crate) const SLOTS: u16 = 2;
 /// The callers of a burst start at the same multiple of this time.
 const BURST_PERIOD: Duration = ms(7_000);
 
+/// How long an idle holder keeps its lock.
+pub(crate) const IDLE_HOLD: Duration = ms(40_000);
+
 /// All adopters look for texts at the multiples of this time, so that they race.
 const ADOPTION_PERIOD: Duration = ms(250);
 
@@ -43,6 +46,14 @@ pub(crate) enum Role {
     Candidate,
     /// Takes a lock of its own after the last fault.
     Probe,
+    /// Takes the [`visited_lock`] with this number, after the run.
+    Visitor(u32),
+    /// As a visitor, and holds its lease with this TTL for a while.
+    IdleHolder(u32, Duration),
+    /// Waits briefly for that holder's lock.
+    Rival(u32),
+    /// Runs one tick of a job after the run, unless that is done.
+    LastJob,
     /// Contends for the exclusive locks, and detaches its leases.
     Passer,
     /// Adopts the leases whose text it receives.
@@ -81,7 +92,22 @@ pub(crate) struct Task {
     pub(crate) abandons: bool,
 }
 
+/// The name of a visitor's lock.
+pub(crate) fn visited_lock(number: u32) -> String {
+    format!("probe-{number}.")
+}
+
 impl Role {
+    /// Whether the caller takes a free lock after the last fault, and so must succeed.
+    pub(crate) fn is_probe(self) -> bool {
+        matches!(self, Self::Probe | Self::Visitor(_) | Self::IdleHolder(..) | Self::LastJob)
+    }
+
+    /// Whether the caller acquires only once, after the work of the others.
+    pub(crate) fn acts_once(self) -> bool {
+        self.is_probe() || matches!(self, Self::Rival(_))
+    }
+
     /// When a caller that is idle from `now` on starts its next task.
     pub(crate) fn next_start(self, rng: &mut Rng, now: Duration) -> Duration {
         match self {
@@ -131,6 +157,19 @@ impl Task {
             }
             Role::Probe => {
                 Self::plain(&own("probe-"), ms(10_000), Wait::For(profile.recovery), ms(0))
+            }
+            Role::Visitor(number) => {
+                Self::plain(&visited_lock(number), ms(10_000), Wait::For(profile.recovery), ms(0))
+            }
+            Role::IdleHolder(number, ttl) => {
+                Self::plain(&visited_lock(number), ttl, Wait::For(profile.recovery), IDLE_HOLD)
+            }
+            Role::Rival(number) => {
+                Self::plain(&visited_lock(number), ttl, Wait::For(ms(5_000)), ms(0))
+            }
+            Role::LastJob => {
+                let task = Self::plain("report", ms(10_000), Wait::For(profile.recovery), ms(0));
+                Self { tick: Some("last".to_owned()), ..task }
             }
         }
     }

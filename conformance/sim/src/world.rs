@@ -76,7 +76,7 @@ fn carry_out(plan: &Plan, has_timeline: bool) -> Outcome {
 }
 
 pub(crate) struct World<'a> {
-    plan: &'a Plan,
+    pub(crate) plan: &'a Plan,
     pub(crate) profile: Profile,
     pub(crate) deployment: Box<dyn Deployment>,
     pub(crate) hosts: Vec<Host>,
@@ -84,10 +84,12 @@ pub(crate) struct World<'a> {
     pub(crate) history: History,
     /// When the ends of a dead connection find out that it is dead.
     pub(crate) dead_connections: Vec<(Duration, SocketId)>,
+    /// The number of the last lock that a visitor has used.
+    pub(crate) visits: u32,
     /// The index of the next fault in the plan.
     next_fault: usize,
     /// When the rules look at the servers next.
-    next_look: Duration,
+    pub(crate) next_look: Duration,
     events: u64,
 }
 
@@ -127,6 +129,7 @@ impl<'a> World<'a> {
             io: Io::for_plan(plan, has_timeline),
             history: History::default(),
             dead_connections: Vec::new(),
+            visits: 0,
             next_fault: 0,
             next_look: LOOK_INTERVAL,
             events: 0,
@@ -174,6 +177,9 @@ impl<'a> World<'a> {
         if last_look.is_some_and(|at| self.io.now < at + ms(5_000)) {
             self.io.fail(Rule::NothingLeft, None, "a client still watches the leader".to_owned());
         }
+        if self.deployment.needs_sweep() {
+            self.try_further_locks();
+        }
         let leftovers = self.deployment.leftovers(&mut self.io);
         if !leftovers.is_empty() {
             let message = format!("the servers still have {}", leftovers.join(", "));
@@ -186,6 +192,9 @@ impl<'a> World<'a> {
         if open.is_some() || self.hosts.iter().any(Host::is_running) {
             let message = format!("the connection {open:?} is open after all clients were closed");
             self.io.fail(Rule::NothingLeft, None, message);
+        }
+        if self.io.violation.is_none() {
+            self.run_epilogues();
         }
     }
 
@@ -202,7 +211,7 @@ impl<'a> World<'a> {
         hosts.chain(dead).chain(others).fold((fault, Source::Fault), Ord::min)
     }
 
-    fn run_until(&mut self, end: Duration) {
+    pub(crate) fn run_until(&mut self, end: Duration) {
         while self.io.violation.is_none() {
             let (at, source) = self.next_event();
             self.io.now = self.io.now.max(at.min(end));

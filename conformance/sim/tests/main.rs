@@ -8,6 +8,7 @@ mod eviction;
 mod invariants;
 mod kubernetes;
 mod late_requests;
+mod outages;
 mod pause;
 mod pile_ups;
 mod planted;

@@ -165,12 +165,11 @@ impl Caller {
         // In a recovery pause of Redis, a client sends no acquire, so it notices the outage late.
         let subject = Subject::new(self.id.client, ELECTION, Access::Exclusive);
         let mut faults = cx.io.disturbances.affecting(subject, cx.io.now, cx.io.now);
-        // Only the server ends the default pause, so that lasts if the outage has begun in it.
+        // Only the server ends a pause, so that lasts if the outage has begun in it.
         let has_outage_until = |end| cx.plan.has_fault(LONG_OUTAGE, Duration::ZERO, end + PROMPT);
         let is_paused = is_paused
             || faults.any(|one| {
-                one.pauses_grants && cx.io.now < one.until
-                    || one.delays_acquires && has_outage_until(one.until)
+                one.pauses_grants && (cx.io.now < one.until || has_outage_until(one.until))
             });
         match self.role {
             Role::Campaigner { at, outlasts: false } if at == cx.io.now && !is_paused => {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use fencelock::portable::Event;
 use fencelock::{Error, ErrorKind, LossReason};
 
-use super::{AWAITED_PAUSE, Caller, Handle, Lease, Step};
+use super::{Caller, Handle, Lease, Step};
 use crate::deployment::Handover;
 use crate::disturbance::Subject;
 use crate::history::Holding;
@@ -25,13 +25,6 @@ const REPLICATION_TIME: Duration = ms(260);
 /// The least true time in which a client's clock, which may be 2 % fast, advances by `time`.
 fn at_least(time: Duration) -> Duration {
     time * 98 / 100
-}
-
-/// How much of a recovery pause on Redis is left, if that has failed a call.
-fn pause_left(error: &Error) -> Option<Duration> {
-    let text = error.to_string();
-    let (_, rest) = text.split_once("grants no lock for another ")?;
-    rest.split_once(" ms")?.0.parse().ok().map(ms)
 }
 
 impl Caller {
@@ -58,7 +51,7 @@ impl Caller {
             {
                 true
             }
-            _ if self.role == Role::Probe && self.step == Step::Acquire => {
+            _ if self.role.is_probe() && self.step == Step::Acquire => {
                 let message = format!("{} can't acquire after the last fault: {error}", self.id);
                 return cx.io.fail(Rule::Recovery, Some(&lock), message);
             }
@@ -103,11 +96,8 @@ impl Caller {
             let message = format!("{:?} of {} failed without a cause: {error}", self.step, self.id);
             cx.io.fail(Rule::ErrorHasCause, Some(&lock), message);
         }
-        if cx.io.disturbances.0.iter().any(|one| one.delays_acquires)
-            && pause_left(error).is_some_and(|left| left < AWAITED_PAUSE)
-        {
-            let message = format!("{} has not waited for the end of a pause: {error}", self.id);
-            cx.io.fail(Rule::Patience, Some(&lock), message);
+        if self.step == Step::Acquire {
+            self.check_awaited_pause(error, (task, *began), is_hasty, cx);
         }
         // A set whose earlier locks have used its time up names that cause. It may end before the
         // server has answered for its last lock.

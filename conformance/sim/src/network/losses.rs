@@ -11,7 +11,7 @@ use crate::ms;
 const FIRST_PAUSE: Duration = ms(200);
 
 /// The first moment from `end` on at which TCP sends a packet again that it first `sent` earlier.
-fn retransmission(sent: Duration, end: Duration) -> Duration {
+pub(super) fn retransmission(sent: Duration, end: Duration) -> Duration {
     let (mut at, mut pause) = (sent, FIRST_PAUSE);
     while at < end {
         (at, pause) = (at + pause, pause * 2);

@@ -47,6 +47,10 @@ impl Slots {
         self.moved.keys().copied().filter(is_elsewhere).collect()
     }
 
+    pub(super) fn has_moved(&self) -> bool {
+        !self.moved.is_empty()
+    }
+
     /// The shard of a lock whose slot has never moved.
     pub(super) fn fixed_shard_of(&self, lock: &str) -> Option<usize> {
         let slot = slot_of(lock);

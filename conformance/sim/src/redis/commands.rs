@@ -11,6 +11,8 @@ use crate::network::{NodeId, SocketId, endpoints};
 
 pub(super) const NOAUTH: &str = "NOAUTH Authentication required.";
 pub(super) const LOADING: &str = "LOADING Redis is loading the dataset in memory";
+const NO_CHANNELS: &str =
+    "NOPERM this user has no permissions to access one of the channels used as arguments";
 
 impl Redis {
     /// Executes a command. Returns `None` if its reply comes later, or never.
@@ -92,6 +94,14 @@ impl Redis {
     }
 
     fn pub_sub(&mut self, io: &mut Io, id: SocketId, node: NodeId, words: &[&[u8]]) -> Reply {
+        if words[0] == b"SUBSCRIBE" {
+            self.servers[node].clients.insert(io.network.socket(id).client);
+        }
+        let uses_channel =
+            matches!(words[0], b"SUBSCRIBE" | b"SSUBSCRIBE" | b"PUBLISH" | b"SPUBLISH");
+        if uses_channel && !self.has_channels {
+            return Reply::error(NO_CHANNELS);
+        }
         if let [b"SSUBSCRIBE" | b"SUNSUBSCRIBE" | b"SPUBLISH", channel, ..] = words
             && let Some(redirect) = self.redirect_channel(node, channel)
         {
@@ -102,7 +112,6 @@ impl Redis {
         };
         match *words {
             [b"SUBSCRIBE", channel] => {
-                self.servers[node].clients.insert(io.network.socket(id).client);
                 self.note_return(io, id, node, channel);
                 self.servers[node].keyspace.subscribe(id, channel);
                 self.session(id).channels.insert(channel.to_vec());

@@ -1,8 +1,8 @@
-//! The policy `volatile-lru`, and the keys that the clients' guard keeps against it.
+//! The policy `volatile-lru`.
 
 use std::time::Duration;
 
-use fencelock_reference::{Data, Keyspace};
+use fencelock_reference::Keyspace;
 
 use super::Redis;
 use super::holders::evicted_holder;
@@ -10,22 +10,6 @@ use crate::deployment::Deployment;
 use crate::disturbance::Disturbance;
 use crate::io::Io;
 use crate::rng::Rng;
-
-/// How the key of a ledger ends, which lists the records that have no expiry.
-pub(super) const LEDGER_END: &[u8] = b"held:fl:w";
-
-/// Whether a key without an expiry is a ledger, or one that a later grant finds by a ledger.
-pub(super) fn is_swept_later(keyspace: &Keyspace, key: &[u8]) -> bool {
-    let is_listed = |record: &[u8]| match key.split_last() {
-        Some((b'f' | b'h' | b'i', stem)) => record.strip_suffix(b"f") == Some(stem),
-        _ => false,
-    };
-    let mut ledgers = keyspace.keys().filter(|(key, _)| key.ends_with(LEDGER_END));
-    key.ends_with(LEDGER_END)
-        || ledgers.any(|(_, ledger)| {
-            matches!(&ledger.data, Data::Zset(all) if all.iter().any(|(_, it)| is_listed(it)))
-        })
-}
 
 /// Excuses the loss of a lock whose key is evicted around a move of its slot. A renewal in a move
 /// reaches only that key, so it neither rebuilds the key nor prolongs the guard's copy.

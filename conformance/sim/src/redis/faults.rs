@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use fencelock::model::slot_of;
 
+use super::replication::Shard;
 use super::resp::Reply;
 use super::{Redis, State, Timer, Topology};
 use crate::deployment::Deployment;
@@ -41,6 +42,8 @@ const NAMES: [&str; 19] = [
 pub(super) const VICTIMS: [&str; 6] = ["alpha", "beta", "gamma", "catalog", "pool", "leader"];
 /// How long a client may take to go on after an error: its longest pause between retries.
 const BACKOFF: Duration = ms(1_200);
+/// How long after a new host answers a client may take to send it a keepalive probe or a handshake.
+const PROBE_INTERVAL: Duration = ms(1_000);
 /// How long after a take-over all Sentinels have announced it.
 const ANNOUNCEMENT_TIME: Duration = ms(300);
 /// A step of the clock after which the records of all locks have expired, unless they are kept for days.
@@ -64,8 +67,9 @@ impl Redis {
         let (node, until) = (self.shards[shard].primary, now + length);
         let lasting = Disturbance { outage: length + BACKOFF, ..Disturbance::outage(now, length) };
         let lasting = Disturbance { shard: self.shard_of_node(node), ..lasting };
-        let needs_shard =
-            ["restart", "fail-", "move-address"].iter().any(|it| fault.name.starts_with(it));
+        let needs_shard = ["restart", "fail-", "move-address", "vanish"]
+            .iter()
+            .any(|it| fault.name.starts_with(it));
         if needs_shard && !self.reserve(shard, now, until) {
             return;
         }
@@ -83,6 +87,14 @@ impl Redis {
             "restart" | "restart-empty" | "restart-stale" => {
                 self.restart(io, node, length * rng.pick(&[0, 1, 2, 4]) / 4, length);
                 self.load_data(node, fault.name, lasting)
+            }
+            "vanish" => self.vanish(io, node, lasting),
+            "refuse-writes" | "refuse-logins" | "become-replica" => {
+                self.refuse(io, (fault.name, shard), lasting)
+            }
+            "fill-with-leases" => {
+                self.fill_with_leases(io, shard, length, &mut rng);
+                Disturbance { spares_releases: true, ..lasting }
             }
             "move-address" => {
                 self.move_address(until);
@@ -102,7 +114,7 @@ impl Redis {
                 Disturbance { shard: None, ..lasting }
             }
             "full-memory" => {
-                self.servers[node].keyspace.set_out_of_memory(true);
+                self.servers[node].is_full = true;
                 self.timers.push((until, Timer::MemoryIsFree(node)));
                 Disturbance { spares_releases: true, ..lasting }
             }
@@ -137,6 +149,39 @@ impl Redis {
         let breaks_fencing = self.has_lost_data && self.has_clock_stepped
             || self.has_lost_records && self.may_lack_watermark();
         io.disturb(Disturbance { breaks_fencing, ..disturbance });
+    }
+
+    /// Makes a shard's primary refuse its clients in the way that the fault's name says.
+    fn refuse(
+        &mut self,
+        io: &mut Io,
+        (name, shard): (&str, usize),
+        lasting: Disturbance,
+    ) -> Disturbance {
+        let Shard { primary, refuses_writes_until, .. } = &mut self.shards[shard];
+        let node = *primary;
+        match name {
+            "refuse-writes" => *refuses_writes_until = lasting.until.max(*refuses_writes_until),
+            "refuse-logins" => {
+                self.refuses_logins_until = lasting.until;
+                self.log_out(io, true);
+            }
+            _ => {
+                self.set_lone_role(io, node, false);
+                self.timers.push((lasting.until, Timer::LeadAgain(node)));
+            }
+        }
+        Disturbance { refuses_writes: name == "refuse-writes", ..lasting }
+    }
+
+    /// Lets a server's host vanish in silence. An empty server answers at its address afterwards.
+    fn vanish(&mut self, io: &mut Io, node: NodeId, lasting: Disturbance) -> Disturbance {
+        let address = if self.topology == Topology::Single { 0 } else { node };
+        let length = lasting.until.saturating_sub(io.now);
+        io.network.vanish((address, &self.sockets_of(node)), io.now, lasting.until);
+        self.restart(io, node, length, length);
+        let lasting = Disturbance { outage: lasting.outage + PROBE_INTERVAL, ..lasting };
+        self.load_data(node, "restart-empty", lasting)
     }
 
     /// Gives the primary its lagging replica's data, and promotes it again without a restart.
@@ -190,6 +235,7 @@ impl Redis {
     /// Empties a running server, as `FLUSHALL` does.
     fn flush(&mut self, io: &mut Io, node: NodeId) -> Disturbance {
         self.servers[node].keyspace.flush();
+        self.servers[node].history.forget_pause();
         let message = Reply::Push(vec![Reply::text("invalidate"), Reply::Nil]);
         for socket in self.sockets_of(node) {
             if self.sessions[&socket].is_tracking && self.sessions[&socket].is_resp3 {

@@ -11,7 +11,7 @@ use crate::io::START;
 use crate::network::NodeId;
 
 /// The scores in the set of sharers are the end of a lease in ms times this, plus its slot.
-const SLOT_RANGE: i64 = 1_024;
+pub(super) const SLOT_RANGE: i64 = 1_024;
 
 /// The part of a text after its first `words`.
 fn label_after(words: usize, text: &str) -> &str {

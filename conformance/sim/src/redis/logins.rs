@@ -12,6 +12,7 @@ impl Redis {
             Some(valid) => passwords::is_valid(password, valid.oldest_valid(io.now)),
             None => password == PASSWORD.as_bytes(),
         };
+        let is_valid = is_valid && self.refuses_logins_until <= io.now;
         self.session(id).is_logged_in |= is_valid;
         match self.proxy {
             _ if is_valid => Reply::ok(),

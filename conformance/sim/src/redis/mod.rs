@@ -7,6 +7,7 @@ mod commands;
 mod eviction;
 mod faults;
 mod holders;
+mod ledgers;
 mod logins;
 mod pause;
 mod proxy;
@@ -18,7 +19,7 @@ mod sentinel;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use fencelock_reference::Keyspace;
+use fencelock_reference::{Bytes, Keyspace};
 
 use self::cluster::{Slots, slot_of_key};
 use self::pause::{History, PAUSE, Pause, PauseKind};
@@ -98,6 +99,12 @@ pub struct Redis {
     pause: Pause,
     /// Whether the user may run `INFO`.
     has_info: bool,
+    /// Whether the user may use channels.
+    has_channels: bool,
+    /// Until when the servers accept no login.
+    refuses_logins_until: Duration,
+    /// The records of the leases that keep a server full for as long as they have no expiry.
+    fillers: Vec<Bytes>,
     /// Whether the servers have the policy `volatile-lru`.
     may_evict: bool,
     /// The locks whose slots have moved, each with the end of its move.
@@ -111,6 +118,8 @@ struct Server {
     shard: usize,
     /// Whether the server considers itself a primary. After a fail-over, two of a shard may.
     is_primary: bool,
+    /// Whether other data than the clients' fills the memory.
+    is_full: bool,
     /// The hashes of the scripts that the server has seen since its start.
     scripts: BTreeSet<String>,
     history: History,
@@ -127,6 +136,7 @@ impl Server {
             state: State::Up,
             shard,
             is_primary,
+            is_full: false,
             scripts: BTreeSet::new(),
             history: History::default(),
             snapshot: Keyspace::new(0),
@@ -136,7 +146,7 @@ impl Server {
 
     fn forget_scripts(&mut self) {
         self.scripts.clear();
-        self.history.may_seem_new = true;
+        self.history.seem_new();
     }
 }
 
@@ -169,12 +179,18 @@ struct Session {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Timer {
-    Sync { shard: usize },
+    Sync {
+        shard: usize,
+    },
     WaitEnds,
     Enter(NodeId, State),
     MemoryIsFree(NodeId),
-    Promote { shard: usize },
+    Promote {
+        shard: usize,
+    },
     Demote(NodeId),
+    /// Ends a single server's time as a replica.
+    LeadAgain(NodeId),
     SentinelLearns(usize),
     MoveKey,
     EndMove,
@@ -232,6 +248,9 @@ impl Redis {
             late_errors_until: Duration::ZERO,
             pause: Pause::default(),
             has_info: true,
+            has_channels: true,
+            refuses_logins_until: Duration::ZERO,
+            fillers: Vec::new(),
             may_evict: false,
             moved_locks: Vec::new(),
         }
@@ -242,6 +261,20 @@ impl Redis {
         let micros = i64::try_from((START + now).as_micros()).unwrap_or(i64::MAX);
         let keyspace = &mut self.servers[node].keyspace;
         keyspace.set_clock(micros + self.clock_offset);
+        keyspace
+    }
+
+    /// As [`keyspace`](Self::keyspace), set to refuse what the server refuses a script at present.
+    fn keyspace_for_script(&mut self, node: NodeId, now: Duration) -> &mut Keyspace {
+        let is_full = self.servers[node].is_full || self.is_filled(node);
+        let is_replica = !self.servers[node].is_primary;
+        let lacks_replicas = self.refuses_writes(node, now);
+        let denies_channels = !self.has_channels;
+        let keyspace = self.keyspace(node, now);
+        keyspace.set_out_of_memory(is_full);
+        keyspace.set_read_only(is_replica);
+        keyspace.set_lacks_replicas(lacks_replicas);
+        keyspace.set_denies_channels(denies_channels);
         keyspace
     }
 
@@ -297,9 +330,10 @@ impl Redis {
                 self.servers[node].state = state;
                 self.schedule_sync(io, self.servers[node].shard);
             }
-            Timer::MemoryIsFree(node) => self.servers[node].keyspace.set_out_of_memory(false),
+            Timer::MemoryIsFree(node) => self.servers[node].is_full = false,
             Timer::Promote { shard } => self.promote(io, shard),
             Timer::Demote(node) => self.demote(io, node),
+            Timer::LeadAgain(node) => self.set_lone_role(io, node, true),
             Timer::SentinelLearns(index) => self.announce_primary(io, index),
             Timer::MoveKey => _ = self.move_key(io),
             Timer::ShutDown(node) => self.shut_down(io, node),
@@ -346,7 +380,11 @@ impl Deployment for Redis {
             waits_for_replicas: self.settings.has_min_replicas,
             notices_silence_late: false,
             keeps_silent_connections: true,
-            handover: if self.proxy.is_some() { Handover::Poll } else { Handover::Message },
+            handover: if self.proxy.is_none() && self.has_channels {
+                Handover::Message
+            } else {
+                Handover::Poll
+            },
         }
     }
 
@@ -361,6 +399,18 @@ impl Deployment for Redis {
 
     fn shard_of_lock(&self, lock: &str) -> Option<usize> {
         self.slots.fixed_shard_of(lock).filter(|_| self.topology == Topology::Cluster)
+    }
+
+    fn primaries(&self) -> usize {
+        self.shards.len()
+    }
+
+    fn primary_of_lock(&self, lock: &str) -> usize {
+        let slot = slot_of_key(lock.as_bytes());
+        match self.topology {
+            Topology::Cluster => self.slots.shard_of(slot),
+            _ => slot % self.shards.len(),
+        }
     }
 
     fn lock_state(&self, lock: &str, now: Duration) -> Option<LockState> {
@@ -382,6 +432,8 @@ impl Deployment for Redis {
     fn configure(&mut self, features: &[Feature]) {
         self.pause = Pause::new(features);
         self.has_info = !features.contains(&Feature::NoInfo);
+        self.has_channels = !features.contains(&Feature::NoChannels);
+        self.settings.has_password |= features.contains(&Feature::RefusedClient);
         self.may_evict = features.contains(&Feature::Eviction);
         if features.contains(&Feature::FirstPause) {
             self.servers.iter_mut().for_each(Server::forget_scripts);
@@ -435,6 +487,11 @@ impl Deployment for Redis {
         self.begin_fault(io, fault);
     }
 
+    fn needs_sweep(&self) -> bool {
+        let mut keys = self.servers.iter().flat_map(|server| server.keyspace.keys());
+        keys.any(|(key, _)| key.ends_with(ledgers::LEDGER_END))
+    }
+
     fn leftovers(&mut self, io: &mut Io) -> Vec<String> {
         let mut leftovers = Vec::new();
         let (has_proxy, keeps_records) = (self.proxy.is_some(), self.may_lack_watermark());
@@ -456,7 +513,7 @@ impl Deployment for Redis {
                         has_proxy || keeps_records || life <= record_life
                     }
                     None if key.ends_with(b"history:fl:w") => has_history,
-                    None => eviction::is_swept_later(keyspace, key),
+                    None => ledgers::is_of_lasting_lease(keyspace, key, entry),
                     Some(_) => false,
                 };
                 if !may_stay {

@@ -34,7 +34,9 @@ pub(super) struct History {
     restarted_at: Option<Duration>,
     /// Whether the server has lacked its scripts without a restart, as a new one does. A proxy's error
     /// for the pause's script looks the same to a client.
-    pub(super) may_seem_new: bool,
+    may_seem_new: bool,
+    /// When the pause began that the server's latest start or promotion has called for.
+    pause_began: Option<Duration>,
 }
 
 impl History {
@@ -44,6 +46,17 @@ impl History {
 
     pub(super) fn promote(&mut self) {
         self.promotions += 1;
+        self.forget_pause();
+    }
+
+    pub(super) fn seem_new(&mut self) {
+        self.may_seem_new = true;
+        self.forget_pause();
+    }
+
+    /// Allows a further pause, as the server has a new reason for one, or no memo of the last.
+    pub(super) fn forget_pause(&mut self) {
+        self.pause_began = None;
     }
 
     /// The `run_id` changes at each start, and the `master_replid` also at each promotion.
@@ -146,8 +159,10 @@ impl Redis {
         mut listeners: Vec<Listener>,
         fault: Disturbance,
     ) -> Disturbance {
-        let is_covered =
-            matches!(name, "restart-empty" | "restart-stale" | "fail-over-crashed" | "fail-back");
+        let is_covered = matches!(
+            name,
+            "restart-empty" | "restart-stale" | "vanish" | "fail-over-crashed" | "fail-back"
+        );
         if !is_covered || !self.pause.is_on() || self.proxy.is_some() {
             return fault;
         }
@@ -168,16 +183,18 @@ impl Redis {
     }
 
     /// The loss of data that a server has to make a pause for, if it is ready to serve.
-    fn loss_on(&mut self, node: NodeId) -> Option<&mut Loss> {
+    fn loss_on(&mut self, node: NodeId, now: Duration) -> Option<&mut Loss> {
         let server = self.servers.get(node)?;
-        let is_ready = self.shards[server.shard].primary == node && server.state == State::Up;
+        let is_ready = self.shards[server.shard].primary == node
+            && server.state == State::Up
+            && !self.refuses_writes(node, now);
         self.pause.losses.get_mut(&server.shard).filter(|_| is_ready)
     }
 
     /// Gives the holders more time, if a client from before an empty restart is back in time.
     pub(super) fn note_return(&mut self, io: &mut Io, id: SocketId, node: NodeId, channel: &[u8]) {
         let listener = (io.network.socket(id).client, channel.to_vec());
-        let Some(loss) = self.loss_on(node) else { return };
+        let Some(loss) = self.loss_on(node, io.now) else { return };
         let is_in_time = loss.first_contact.is_some_and(|at| io.now < at + RETURN_TIME);
         let fault = &io.disturbances.0[loss.index];
         // These may remove the memo, or keep the client's request from counting.
@@ -192,9 +209,8 @@ impl Redis {
 
     /// Records the pause that a script has told a client to make, if the server has a reason.
     pub(super) fn note_pause(&mut self, io: &mut Io, id: SocketId, node: NodeId, reply: &Reply) {
-        let is_fixed = self.pause.kind == PauseKind::Fixed;
         let client = io.network.socket(id).client;
-        if let Some(loss) = self.loss_on(node) {
+        if let Some(loss) = self.loss_on(node, io.now) {
             let fault = &mut io.disturbances.0[loss.index];
             if loss.first_contact.is_none() {
                 (loss.first_contact, fault.restores_until) = (Some(io.now), io.now + RETURN_TIME);
@@ -207,20 +223,34 @@ impl Redis {
         let History { restarts, promotions, may_seem_new, .. } = self.servers[node].history;
         if let Reply::List(parts) = reply
             && let [_, Reply::Int(left @ 1..), ..] = parts[..]
-            && (restarts + promotions > 0 || may_seem_new && !is_fixed)
+            && (restarts + promotions > 0 || may_seem_new)
         {
+            self.check_pause_ends(io, node, ms(left.unsigned_abs()));
             // The client adds 1 %, and its clock may be 1 % slow.
             let length = ms(left.unsigned_abs()).min(PAUSE) * 102 / 100;
             io.disturb(Disturbance {
                 client: Some(client),
                 outage: Duration::ZERO,
                 pauses_grants: true,
-                delays_acquires: !is_fixed,
                 delays_jobs: true,
                 spares_releases: true,
                 forgets_places: true,
                 ..Disturbance::outage(io.now, length)
             });
+        }
+    }
+
+    /// Checks that a pause with this time `left` ends in time after it began. Otherwise each pause
+    /// that a script reports would excuse the next delay.
+    fn check_pause_ends(&mut self, io: &mut Io, node: NodeId, left: Duration) {
+        // The memo counts by the server's clock, and clients can't reach it after its slot has moved.
+        if self.has_clock_stepped || self.slots.has_moved() || self.refuses_writes(node, io.now) {
+            return;
+        }
+        let began = *self.servers[node].history.pause_began.get_or_insert(io.now);
+        if began + PAUSE + ms(2) < io.now + left {
+            let message = format!("node {node} still pauses, which it began at {began:.3?}");
+            io.fail(Rule::Recovery, None, message);
         }
     }
 

@@ -20,14 +20,23 @@ pub(super) struct Shard {
     pub(super) cut_until: Duration,
     /// Until when a fault has a server of the shard down, or fails it over.
     pub(super) busy_until: Duration,
+    /// Until when the primary lacks the replicas that `min-replicas-to-write` asks for.
+    pub(super) refuses_writes_until: Duration,
     /// The last write that the replica has.
     synced: u64,
 }
 
 impl Shard {
     pub(super) fn new(primary: NodeId, replica: Option<NodeId>) -> Self {
-        let (cut_until, busy_until) = (Duration::ZERO, Duration::ZERO);
-        Self { primary, replica, epoch: 0, cut_until, busy_until, synced: 0 }
+        Self {
+            primary,
+            replica,
+            epoch: 0,
+            cut_until: Duration::ZERO,
+            busy_until: Duration::ZERO,
+            refuses_writes_until: Duration::ZERO,
+            synced: 0,
+        }
     }
 }
 
@@ -36,6 +45,20 @@ impl Redis {
     pub(super) fn replica_of(&self, node: NodeId) -> Option<NodeId> {
         let shard = &self.shards[self.servers[node].shard];
         shard.replica.filter(|&one| shard.primary == node && self.servers[one].state == State::Up)
+    }
+
+    pub(super) fn refuses_writes(&self, node: NodeId, now: Duration) -> bool {
+        now < self.shards[self.servers[node].shard].refuses_writes_until
+    }
+
+    /// Makes a single server a replica that keeps its data, or a primary again. Its connections end, as
+    /// a provider's do when the role behind an address changes.
+    pub(super) fn set_lone_role(&mut self, io: &mut Io, node: NodeId, is_primary: bool) {
+        self.servers[node].is_primary = is_primary;
+        if is_primary {
+            self.servers[node].history.promote();
+        }
+        self.sockets_of(node).into_iter().for_each(|socket| self.close(io, socket));
     }
 
     pub(super) fn schedule_sync(&mut self, io: &mut Io, shard: usize) {

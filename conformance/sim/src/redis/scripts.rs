@@ -7,7 +7,7 @@ use std::rc::Rc;
 use fencelock_reference::Scripts;
 
 use super::Redis;
-use super::eviction::LEDGER_END;
+use super::ledgers::LEDGER_END;
 use super::resp::{Reply, abbreviate, number};
 use crate::defect::Defect;
 use crate::deployment::LockState;
@@ -72,7 +72,8 @@ impl Redis {
         if self.redirect(node, &keys, false, io.now).is_some() {
             return;
         }
-        let (hash, keyspace) = (load(admit.source.as_bytes()), self.keyspace(node, io.now));
+        let hash = load(admit.source.as_bytes());
+        let keyspace = self.keyspace_for_script(node, io.now);
         let retention: [&[u8]; 1] = [b"120000"];
         let (_, published) =
             SCRIPTS.with_borrow(|scripts| scripts.run(keyspace, &hash, &keys, &retention));
@@ -155,9 +156,15 @@ impl Redis {
         let holders: Vec<_> =
             locks.iter().map(|of| (of[0], self.servers[node].keyspace.get(of[0]))).collect();
         let set = (&*name == "acquire_set").then(|| self.read_set(keys, arguments, io));
-        let (is_primary, copied) = (self.servers[node].is_primary, self.count_copied_keys(node));
-        let keyspace = self.keyspace(node, io.now);
-        keyspace.set_read_only(!is_primary);
+        let copied = self.count_copied_keys(node);
+        let tags;
+        let mut arguments = arguments.to_vec();
+        if &*name == "sweep" {
+            tags = self.tags_with_ledgers(node, arguments[1], arguments[2]);
+            arguments[2] = &tags;
+        }
+        let arguments = &arguments[..];
+        let keyspace = self.keyspace_for_script(node, io.now);
         let (reply, published) =
             SCRIPTS.with_borrow(|scripts| scripts.run(keyspace, &hash, keys, arguments));
         if self.count_copied_keys(node) > copied {
@@ -191,7 +198,9 @@ impl Redis {
         self.schedule_sync(io, self.servers[node].shard);
         // Such an error comes from a proxy, and no client sends bundles through one.
         if io.now < self.late_errors_until && io.rng.one_in(3) && !name.ends_with("_bundle") {
-            self.servers[node].history.may_seem_new |= &*name == "pause";
+            if &*name == "pause" {
+                self.servers[node].history.seem_new();
+            }
             return Reply::error("ERR upstream failure");
         }
         reply
