@@ -518,8 +518,8 @@ impl Host {
                 return is_closed;
             };
             match event {
-                Event::Connect { connection, place, .. } => {
-                    process.connect((self.number, connection), &place, false, cx);
+                Event::Connect { connection, place, probes_often, .. } => {
+                    process.connect((self.number, connection), &place, probes_often, cx);
                 }
                 Event::StartTls { .. } => panic!("the simulated servers have no TLS"),
                 Event::CredentialsWanted { call } => {

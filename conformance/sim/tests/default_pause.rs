@@ -53,20 +53,20 @@ fn a_job_waits_for_a_marker_that_another_node_has_lost() {
 
 #[test]
 fn finds_a_restart_without_a_pause() {
-    let bug = Bug::Script("pause", "if has_changed or is_new and not has_paused", "if false");
+    let bug = Bug::Script("pause", "begins = has_changed or not has_paused", "begins = false");
     assert_finds(bug, Rule::LeaseIsKept, plans("redis", &[LongHolds], STALE_RESTART));
 }
 
 #[test]
 fn finds_a_restart_that_a_user_without_info_misses() {
-    let bug = Bug::Script("pause", " or is_new and not has_paused", "");
+    let bug = Bug::Script("pause", " or not has_paused", "");
     assert_finds(bug, Rule::LeaseIsKept, plans("redis", &[NoInfo, LongHolds], STALE_RESTART));
 }
 
 #[test]
 fn finds_a_fail_over_there_and_back_without_a_pause() {
     let plans = plans("sentinel", &[LongHolds], &[("cut-replica", 3), ("fail-back", 0)]);
-    assert_finds(Bug::Script("pause", "if has_changed or ", "if "), Rule::LeaseIsKept, plans);
+    assert_finds(Bug::Script("pause", "begins = has_changed or ", "begins = "), Rule::LeaseIsKept, plans);
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn finds_a_pause_that_ends_within_a_second() {
 fn finds_an_empty_server_that_does_not_wait_for_late_holders() {
     let round = [("restart-empty", 0), ("partition", 3), ("flush-scripts", 9)];
     let plans = plans("redis", &[Election], &round).map(with_early_partitions);
-    let bug = Bug::Script("pause", "is_empty == '1' and ARGV[5] or 0", "0");
+    let bug = Bug::Script("pause", "is_empty == '1' and wanted_if_empty or 0", "0");
     assert_finds(bug, Rule::Exclusion, plans);
 }
 

@@ -31,7 +31,7 @@ fn finds_a_pause_of_half_its_length() {
     let plans =
         plans("redis", &[RecoveryPause, Election], &[("restart-empty", 0), ("partition", 10)])
             .map(with_early_partitions);
-    let bug = Bug::Script("history", "tonumber(ARGV[1])", "ARGV[1] / 2");
+    let bug = Bug::Script("pause", "tonumber(ARGV[6])", "ARGV[6] / 2");
     assert_finds(bug, Rule::Exclusion, plans.skip(1));
 }
 
@@ -43,7 +43,7 @@ fn finds_a_history_that_misses_a_fail_over_there_and_back() {
         &[("cut-replica", 3), ("fail-back", 0), ("partition", 5)],
     )
     .map(with_early_partitions);
-    let bug = Bug::Script("history", "master_replid:", "run_id:");
+    let bug = Bug::Script("pause", "and replication_id or", "and '' or");
     assert_finds(bug, Rule::Exclusion, plans.skip(1));
 }
 

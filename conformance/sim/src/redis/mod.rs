@@ -496,7 +496,6 @@ impl Deployment for Redis {
         let mut leftovers = Vec::new();
         let (has_proxy, keeps_records) = (self.proxy.is_some(), self.may_lack_watermark());
         let record_life = i64::try_from((ms(120_000) + self.stepped_back).as_millis()).unwrap_or(0);
-        let has_history = self.pause.kind == PauseKind::Fixed;
         let marker_keys = [MARKER.to_owned(), format!("{{{MARKER}}}:fl:f")];
         for node in 0..self.servers.len() {
             // A restart from a snapshot can restore keys of a slot that has moved away since. Redis
@@ -512,7 +511,6 @@ impl Deployment for Redis {
                     Some(life) if key.ends_with(b":f") => {
                         has_proxy || keeps_records || life <= record_life
                     }
-                    None if key.ends_with(b"history:fl:w") => has_history,
                     None => ledgers::is_of_lasting_lease(keyspace, key, entry),
                     Some(_) => false,
                 };

@@ -144,7 +144,7 @@ impl Redis {
         }
         let name = name_of(&hash);
         match &*name {
-            "history" | "pause" if self.has_info => {
+            "pause" if self.has_info => {
                 let info = self.info(node, now);
                 self.servers[node].keyspace.set_info(&info);
             }
@@ -187,7 +187,7 @@ impl Redis {
         }
         self.publish(io, node, published);
         let reply = Reply::from(reply);
-        if matches!(&*name, "history" | "pause") {
+        if &*name == "pause" {
             self.note_pause(io, id, node, &reply);
         }
         for (lock, before) in holders {
