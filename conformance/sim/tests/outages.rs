@@ -59,6 +59,17 @@ fn the_pause_begins_when_a_restarted_server_accepts_writes() {
 }
 
 #[test]
+fn an_eviction_costs_no_lease_while_writes_are_refused() {
+    assert_no_rule_is_broken(nested(
+        "redis",
+        &[Eviction, LongHolds],
+        ("refuse-writes", 2),
+        "evict",
+        4,
+    ));
+}
+
+#[test]
 fn a_server_that_leases_have_filled_works_after_their_end() {
     for backend in BACKENDS {
         for features in [&[Eviction, LongHolds][..], &[]] {

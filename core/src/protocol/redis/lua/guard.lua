@@ -37,14 +37,16 @@ local function is_deleted(H)
     and string.find(tostring(redis.pcall('INFO', 'stats')), '\nevicted_keys:0\r', 1, true)
 end
 
--- Rebuilds the lock's key if it was evicted. Returns when its last lease ends, if that is recorded.
+-- Rebuilds the lock's key if it was evicted. Returns when its last lease ends, if that is recorded, and the error if the
+-- server refuses the write.
 local function rebuild(L, F)
   local ends = last_end(side_key(F, 'h'))
   if ends and call('EXISTS', L) == 0 and call('PTTL', F) == -1 then
     local left, _, ttl, holder = ends - clock(), lease_record(F)
     if holder and left > 0 and not is_deleted(side_key(F, 'h')) then
       -- Start with a write that a full server allows: it then allows the others, too.
-      call('DEL', L)
+      local deleted = redis.pcall('DEL', L)
+      if type(deleted) == 'table' then return ends, deleted end
       call('SET', L, holder, 'PX', integer(math.min(left, ttl)))
       -- A waiter's timeout says so, as the key may have been deleted on purpose. Only a shared lock needs i otherwise.
       call('HSET', side_key(F, 'i'), 'rebuilt', holder)
@@ -114,7 +116,9 @@ for i = 1, count do
   local at = (i - 1) * step + 1
   local F = KEYS[at + offset]
   record_of[side_key(F, 'h')], record_of[side_key(F, 'i')] = F, F
-  local ran, ends = pcall(rebuild, KEYS[at], F)
+  local ran, ends, refusal = pcall(rebuild, KEYS[at], F)
+  -- The script would take the lock for free, and tell its holder that the lease is gone.
+  if refusal then return refusal end
   ends_before[i] = ran and ends
 end
 local reply = run_guarded(setmetatable({call = call_without_expiry}, {__index = redis}))
