@@ -66,7 +66,11 @@ fn finds_a_restart_that_a_user_without_info_misses() {
 #[test]
 fn finds_a_fail_over_there_and_back_without_a_pause() {
     let plans = plans("sentinel", &[LongHolds], &[("cut-replica", 3), ("fail-back", 0)]);
-    assert_finds(Bug::Script("pause", "begins = has_changed or ", "begins = "), Rule::LeaseIsKept, plans);
+    assert_finds(
+        Bug::Script("pause", "begins = has_changed or ", "begins = "),
+        Rule::LeaseIsKept,
+        plans,
+    );
 }
 
 #[test]

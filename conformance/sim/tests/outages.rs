@@ -6,9 +6,10 @@ use fencelock_sim::Feature::{
     NoChannels, NoInfo, Once, Periodic, Readers, RecoveryPause, RefusedClient, Sets, SilentHost,
     Slots,
 };
-use fencelock_sim::{Feature, Plan, ms};
+use fencelock_sim::{Feature, Plan, Rule, ms};
 
 use crate::directed::{assert_no_rule_is_broken, plans};
+use crate::planted::{Bug, assert_finds};
 
 const BACKENDS: [&str; 4] = ["redis", "sentinel", "cluster", "proxy"];
 
@@ -76,6 +77,12 @@ fn a_server_that_leases_have_filled_works_after_their_end() {
             assert_no_rule_is_broken(plans(backend, features, &[("fill-with-leases", 6)]).take(1));
         }
     }
+}
+
+#[test]
+fn finds_a_full_server_whose_next_sweep_ignores_the_end_of_its_leases() {
+    let bug = Bug::Script("sweep", "math.max(0, next_end + 1 - now)", "WEEK");
+    assert_finds(bug, Rule::Progress, plans("redis", &[Eviction], &[("fill-with-leases", 6)]));
 }
 
 #[test]

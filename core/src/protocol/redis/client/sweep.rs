@@ -26,7 +26,8 @@ const SCRIPT: &str = include_str!("../lua/sweep.lua");
 const CALL_LIMIT: u64 = 500;
 /// The least time between two sweeps, and the longest that an attempt waits for one.
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// The least time between two walks through all slots, and between two scans.
+/// The time between two walks through all slots, and between two scans. On a full server, the next one
+/// is due sooner if a lease ends that the last one has seen.
 const WALK_INTERVAL: Duration = Duration::from_secs(5);
 const SCAN_INTERVAL: Duration = Duration::from_secs(60);
 /// One call for this many slots blocks the server for less than a millisecond.
@@ -66,6 +67,7 @@ pub(super) struct Sweeps {
     next_usual: Option<Moment>,
     next_if_full: Option<Moment>,
     next_walk: Option<Moment>,
+    next_walk_if_full: Option<Moment>,
     next_scan: Option<Moment>,
     scan_cursor: u64,
 }
@@ -176,12 +178,24 @@ impl RedisProtocol {
         let number = |at: usize| reply.as_ref().ok()?.list()?.get(at)?.unsigned();
         let found = number(0).unwrap_or(0);
         sweep.has_found_any |= found > 0;
+        let room_at = number(3).map_or(Moment::NEVER, |left| now + Duration::from_millis(left));
+        let next_turn = match sweep.step {
+            Step::OwnLedger => None,
+            Step::Walk { .. } => sweeps.next_walk_if_full.as_mut(),
+            Step::Scan { .. } => sweeps.next_scan.as_mut(),
+        };
+        if let Some(at) = next_turn {
+            *at = room_at.min(*at);
+        }
         let next = match sweep.step {
             _ if reply.is_err() => None,
             step if found >= CALL_LIMIT => Some(step),
             Step::OwnLedger
-                if (number(1) == Some(1) || sweep.is_full && has_slots)
-                    && take_turn(&mut sweeps.next_walk, WALK_INTERVAL, now) =>
+                if sweep.is_full
+                    && has_slots
+                    && take_turn(&mut sweeps.next_walk_if_full, WALK_INTERVAL, now)
+                    || number(1) == Some(1)
+                        && take_turn(&mut sweeps.next_walk, WALK_INTERVAL, now) =>
             {
                 Some(Step::Walk { left: SLOTS })
             }

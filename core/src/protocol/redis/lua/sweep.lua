@@ -1,4 +1,4 @@
--- sweep | KEYS L | ARGV below | {leases found, may_walk(0,1), next cursor}
+-- sweep | KEYS L | ARGV below | {leases found, may_walk(0,1), next cursor, ms until the next listed lease has ended}
 -- Removes what guard.lua has kept for leases that have ended without a release. The lock's key L only leads the call to
 -- its server. A ledger's key is `start`, a tag and `held:fl:w`.
 local record_life = tonumber(ARGV[1]) -- How long a lease's record is kept after its end, in ms.
@@ -8,6 +8,7 @@ local cursor = ARGV[5] -- If not empty, sweep the ledgers that SCAN finds from h
 local call, SLOTS, LIMIT, GATE_LIFE, WEEK = redis.call, 1024, 500, '5000', 604800000
 local time = call('TIME')
 local now, found = time[1] * 1000 + math.floor(time[2] / 1000), 0
+local next_end = now + WEEK
 
 local function integer(number) return string.format('%.0f', number) end
 
@@ -27,6 +28,7 @@ local function forget(ledger, record, listed_end)
 end
 
 local function sweep(ledger)
+  if call('EXISTS', ledger) == 0 then return end
   local ended = call('ZRANGE', ledger, '-inf', integer(now - 1), 'BYSCORE', 'LIMIT', '0', integer(LIMIT - found), 'WITHSCORES')
   for at = 1, #ended, 2 do
     -- The user may lack access to this lock, which must not block the sweep for the others.
@@ -35,6 +37,7 @@ local function sweep(ledger)
     end
     found = found + 1
   end
+  next_end = math.min(next_end, call('ZRANGE', ledger, '0', '0', 'WITHSCORES')[2] or next_end)
 end
 
 local ledgers = {}
@@ -50,4 +53,5 @@ end
 for _, ledger in ipairs(ledgers) do
   if found < LIMIT then pcall(sweep, ledger) end
 end
-return {found, gate ~= '' and found < LIMIT and redis.pcall('SET', gate, '', 'PX', GATE_LIFE, 'NX') and 1 or 0, cursor}
+local may_walk = gate ~= '' and found < LIMIT and redis.pcall('SET', gate, '', 'PX', GATE_LIFE, 'NX')
+return {found, may_walk and 1 or 0, cursor, math.max(0, next_end + 1 - now)}
