@@ -207,6 +207,24 @@ fn a_shorter_pause_of_another_client_does_not_end_this_one() {
 }
 
 #[test]
+fn clients_of_the_last_release_do_not_repeat_the_pause() {
+    let stage = Stage { server: TestServer::start_with_clock() };
+    let is_paused_after_erasure = || {
+        connect(&stage.url()).inspect("a").unwrap();
+        let memo: String = stage.query(&format!("GET {MEMO}"));
+        let (id, _) = memo.split_once(' ').unwrap();
+        redis::Cmd::set(MEMO, format!("{id} 0 0 0")).exec(&mut stage.server.connection()).unwrap();
+        connect(&stage.url()).lock("a").try_acquire().is_err_and(|error| names_pause(&error))
+    };
+    // A promoted server's uptime can't end the pause.
+    stage.query::<()>(&format!("REPLICAOF 127.0.0.1 {}", stage.server.port()));
+    stage.query::<()>("REPLICAOF NO ONE");
+    assert!(is_paused_after_erasure());
+    stage.server.set_clock(crate::eviction::DAY_MS);
+    assert!(!is_paused_after_erasure());
+}
+
+#[test]
 fn a_wait_names_the_pause_or_outlasts_it() {
     let stage = Stage::new();
     let lock = connect(&stage.url()).lock("a");

@@ -52,6 +52,9 @@ local new = string.format('%s %.0f %.0f %s', id == '-' and not begins and noted_
 -- The memo must not be evicted: a pause would end early, and the next restart would count as an empty one.
 local memory = text_of(try('INFO', 'memory'))
 local may_expire = string.find(memory, 'maxmemory_policy:noeviction', 1, true) or string.find(memory, 'maxmemory:0', 1, true)
+local function keep(key, value)
+  if may_expire then try('SET', key, value, 'PX', MEMO_LIFE) else try('SET', key, value) end
+end
 if memo and (new ~= stored or not may_expire and try('PTTL', memo) ~= -1) then
   -- Start with a write that a full server allows: it then allows the other, too.
   local deleted = try('DEL', memo)
@@ -60,15 +63,20 @@ if memo and (new ~= stored or not may_expire and try('PTTL', memo) ~= -1) then
   if string.find(why, 'READONLY') or string.find(why, 'NOREPLICAS') or string.find(why, 'MISCONF') then
     return reports_refusal and deleted or {}
   end
-  if may_expire then try('SET', memo, new, 'PX', MEMO_LIFE) else try('SET', memo, new) end
+  keep(memo, new)
 end
 
 -- The client's own length is not stored, so it delays no other client.
 if length > 0 and (awaited_end == 0 or id ~= known_id) then
   -- Earlier clients with recovery_pause have noted `master_replid began` in a key of their own.
-  local history = memo and try('GET', (string.gsub(memo, 'fl:c:({%w+})pause:fl:w$', '%1history:fl:w')))
-  local history_id, first_seen = string.match(text_of(history), '^(%x+) (%d+)$')
-  if history_id and history_id == replication_id then began = math.min(began, first_seen) end
+  local history = memo and string.gsub(memo, 'fl:c:({%w+})pause:fl:w$', '%1history:fl:w')
+  local history_id, first_seen = string.match(text_of(history and try('GET', history)), '^(%x+) (%d+)$')
+  if history_id and history_id == replication_id then
+    began = math.min(began, first_seen)
+  elseif replication_id and string.find(stored, ' 0 0 0$') then
+    -- Earlier clients without the option erase `began` whenever they connect, which would repeat this pause each time.
+    keep(history, string.format('%s %.0f', replication_id, began))
+  end
   -- The time of a promotion is not reported, so only a server that was never promoted can count from its start.
   local uptime = string.find(info, 'second_repl_offset:-1', 1, true) and string.match(info, 'uptime_in_seconds:(%d+)')
   if uptime then began = math.min(began, now - uptime * 1000 + SETTLED) end
