@@ -448,6 +448,17 @@ def test_connect_checks_a_full_server(theirs: Any) -> None:
         fencelock.connect(theirs)
 
 
+def test_the_drop_in_asks_a_full_server_for_room(theirs: Any) -> None:
+    def has_swept() -> bool:
+        with pytest.raises(redis.OutOfMemoryError):
+            UNTYPED(theirs, "a", TIMEOUT).acquire(blocking=False)
+        return not theirs.exists("fl:c:held:fl:w")
+
+    theirs.zadd("fl:c:held:fl:w", {"{ended}:fl:f": 1})
+    theirs.config_set("maxmemory", 1)
+    eventually(has_swept)
+
+
 def test_a_waiter_polls_at_its_sleep_and_still_gets_a_release_at_once(theirs: Any) -> None:
     def deadline_ms() -> int:
         entries = theirs.hgetall("{a}:fl:w").items()

@@ -27,7 +27,8 @@ export function probeBeside(lock: string): Probe {
  * @internal
  */
 export function probeScript(database: number | undefined): string {
-    return `${selection(database)}redis.call("SET", KEYS[1], ARGV[1], "PX", ${PROBE_TTL}) return ARGV[1]`;
+    // A full server allows DEL, and then the SET, too. The acquire that follows may make room there.
+    return `${selection(database)}redis.pcall("DEL", KEYS[1]) redis.call("SET", KEYS[1], ARGV[1], "PX", ${PROBE_TTL}) return ARGV[1]`;
 }
 
 function selection(database: number | undefined): string {

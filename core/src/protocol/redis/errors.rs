@@ -200,7 +200,7 @@ struct KnownError {
 
 /// The known errors. The first match wins: `READONLY` is also in [`UNAVAILABLE`], and a refused
 /// login may match several entries.
-const KNOWN_ERRORS: [KnownError; 16] = [
+const KNOWN_ERRORS: [KnownError; 17] = [
     KnownError {
         codes: &[],
         words: &["protected mode"],
@@ -246,6 +246,13 @@ const KNOWN_ERRORS: [KnownError; 16] = [
         kind: ErrorKind::Unavailable,
         what: "the server is a replica: {error}",
         advice: "during a fail-over, wait; otherwise name the primary or the Sentinels in the URL",
+    },
+    KnownError {
+        codes: &["OOM"],
+        words: &[],
+        kind: ErrorKind::Unavailable,
+        what: "the server can't serve at the moment: {error}",
+        advice: "try again; if the server stays full, raise its memory limit or delete keys",
     },
     KnownError {
         codes: &UNAVAILABLE,

@@ -40,7 +40,7 @@ class Keys(enum.Enum):
     UNWRITABLE = enum.auto()
     """The Redis client is a mock, or its ACL allows no probe."""
     UNPROVEN = enum.auto()
-    """The probe was written, and has shown nothing, as when the server has evicted it."""
+    """The probe has shown nothing, as when a full server has evicted or refused it."""
 
 
 class Call(NamedTuple):
@@ -98,7 +98,7 @@ def compare_keys(theirs: object, ours: ClientBase, name: str, prefix: str = "") 
         prefix: What to put before the key that the Redis client is given.
 
     Raises:
-        Exception: The error of either client, unless it is about an ACL.
+        Exception: The error of either client, unless it is about an ACL or a full server.
     """
     # If an ACL refuses the key `name:…`, try `{name}:…`. Even an ACL for this one lock must allow
     # that form, as fencelock's helper keys have it.
@@ -109,6 +109,9 @@ def compare_keys(theirs: object, ours: ClientBase, name: str, prefix: str = "") 
             return (yield from _probe(theirs, prefix + search.key, search))
         except Exception as error:
             if isinstance(error, DeniedError) and error.detail == "no_permission":
+                return Keys.UNPROVEN
+            # The acquire must still be tried, as only that removes the keys of ended leases.
+            if has_class(error, "OutOfMemoryError"):
                 return Keys.UNPROVEN
             if not has_class(error, "NoPermissionError"):
                 raise

@@ -24,7 +24,7 @@ use crate::protocol::redis::watermark::WatermarkScope;
 const SCRIPT: &str = include_str!("../lua/sweep.lua");
 /// How many leases one call removes at most. `lua/sweep.lua` has the same number.
 const CALL_LIMIT: u64 = 500;
-/// The least time between two sweeps, and the longest that an attempt waits for one.
+/// The least time between two sweeps.
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between two walks through all slots, and between two scans. On a full server, the next one
 /// is due sooner if a lease ends that the last one has seen.
@@ -101,8 +101,8 @@ impl RedisProtocol {
         self.send_sweep(server, now);
     }
 
-    /// Delays an attempt that a full server has refused until a sweep has made room, once. Returns
-    /// whether it does.
+    /// Delays an attempt that a full server has refused until a sweep has made room, once and for
+    /// half its time at most. Returns whether it does.
     pub(super) fn await_room(&mut self, number: u64, error: &Error, now: Moment) -> bool {
         let Some(pending) = self.pending.get(&number).filter(|_| is_out_of_memory(error)) else {
             return false;
@@ -112,7 +112,7 @@ impl RedisProtocol {
         else {
             return false;
         };
-        let at = now + (pending.times.deadline.since(now) / 2).min(SWEEP_INTERVAL);
+        let at = now + pending.times.deadline.since(now) / 2;
         self.sweep(server, &claim.name.clone(), true, now);
         let running = self.servers.all.get_mut(&server).and_then(|it| it.sweeps.running.as_mut());
         let (Some(running), Some(pending)) = (running, self.pending.get_mut(&number)) else {

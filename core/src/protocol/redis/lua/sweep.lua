@@ -50,8 +50,10 @@ else
   cursor, ledgers = page[1], page[2]
 end
 -- A server refuses the ledgers of another node's slots, and any write while it is a replica.
+local is_allowed
 for _, ledger in ipairs(ledgers) do
-  if found < LIMIT then pcall(sweep, ledger) end
+  if found < LIMIT then is_allowed = pcall(sweep, ledger) end
 end
-local may_walk = gate ~= '' and found < LIMIT and redis.pcall('SET', gate, '', 'PX', GATE_LIFE, 'NX')
+-- A user that may not read the lock's own ledger would fill the ACL log with the others.
+local may_walk = gate ~= '' and is_allowed and found < LIMIT and redis.pcall('SET', gate, '', 'PX', GATE_LIFE, 'NX')
 return {found, may_walk and 1 or 0, cursor, math.max(0, next_end + 1 - now)}
