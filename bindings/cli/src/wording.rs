@@ -140,11 +140,18 @@ pub(crate) fn describe_taken(name: &str, seen: Option<&Inspection>) -> String {
     };
     let time = seen.holders.first().and_then(held_for).map(|time| format!(" for {time}"));
     let waiters = (seen.waiters > 0).then(|| format!("; {}", wait(seen.waiters)));
+    let advice = seen.is_rebuilt.then(|| {
+        format!(
+            "; its key was evicted or deleted, and has been rebuilt, so if the holder is dead: \
+             fencelock release --force {name:?}"
+        )
+    });
     format!(
-        "another client holds the lock {name:?}: held by {}{}{}",
+        "another client holds the lock {name:?}: held by {}{}{}{}",
         holder_summary(&seen.holders),
         time.unwrap_or_default(),
-        waiters.unwrap_or_default()
+        waiters.unwrap_or_default(),
+        advice.unwrap_or_default()
     )
 }
 

@@ -6,7 +6,7 @@ import socket
 import socketserver
 import subprocess
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from urllib.parse import urlsplit
 
@@ -80,12 +80,28 @@ def test_a_lock_can_be_freed_on_a_server_that_clients_refuse() -> None:
 @pytest.mark.parametrize(
     ("setting", "code"), [("maxmemory 1", "OOM"), ("min-replicas-to-write 1", "NOREPLICAS")]
 )
-def test_a_server_that_refuses_writes_fails(setting: str, code: str) -> None:
+@pytest.mark.parametrize("permission", ["+info", "-info"])
+def test_a_server_that_refuses_writes_fails(setting: str, code: str, permission: str) -> None:
     with server() as url:
+        send(ports(url)[0], f"ACL SETUSER default {permission}")
         send(ports(url)[0], f"CONFIG SET {setting}")
         done = doctor(url)
     assert done.returncode == 1
     assert any(f"({code})" in error for error in doctor_errors(done)), done.stdout
+
+
+def test_a_timeout_names_the_command_that_frees_a_rebuilt_lock(
+    start: Callable[..., subprocess.Popen[str]],
+) -> None:
+    with server() as url:
+        send(ports(url)[0], "CONFIG SET maxmemory 1gb")
+        send(ports(url)[0], "CONFIG SET maxmemory-policy volatile-lru")
+        holder = start("run", "--url", url, "--ttl", "1h", "job", "--", "sleep", "600")
+        eventually(lambda: send(ports(url)[0], "DEL job") == "1\n", "the lock's key is deleted")
+        wait = ("run", "--url", url, "-w", "500ms", "job", "--", "true")
+        eventually(lambda: "fencelock release" in fencelock(*wait).stderr, "the command is named")
+        holder.terminate()
+        holder.wait(HANG_LIMIT)
 
 
 def test_a_server_without_persistence_needs_the_recovery_pause() -> None:

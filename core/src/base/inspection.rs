@@ -16,7 +16,7 @@ pub struct Inspection {
     /// The number of waiters in the queue. Dead waiters count until they are noticed.
     pub waiters: u64,
     /// Whether Redis had lost the lock's key, and the eviction guard has rebuilt it.
-    pub(crate) is_rebuilt: bool,
+    pub is_rebuilt: bool,
 }
 
 impl Inspection {

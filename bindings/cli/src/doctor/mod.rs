@@ -123,6 +123,7 @@ impl Doctor {
                     let info = Info(info);
                     if let Some(error) = info.get("info_error") {
                         findings.push(redis::unreported(error, true));
+                        findings.extend(redis::check_writes(&info));
                         continue;
                     }
                     findings.extend(if is_postgres {

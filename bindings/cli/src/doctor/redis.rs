@@ -115,7 +115,7 @@ pub(super) fn check_server(server: &str, info: &Info<'_>, pause: Pause) -> Vec<F
 
 /// Reports a server that has refused a write. Its memory in use proves nothing, as a cache is always at
 /// its limit.
-fn check_writes(info: &Info<'_>) -> Option<Finding> {
+pub(super) fn check_writes(info: &Info<'_>) -> Option<Finding> {
     let code = info.get("refused_write")?;
     let (why, remedy) = match code {
         "OOM" => ("its memory is full", "raise maxmemory, or delete keys"),

@@ -13,6 +13,7 @@ use super::{Machine, ReplyTo, Request, Response};
 use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::impossible::impossible;
+use crate::base::log::log;
 use crate::decisions::timeouts::name_holder;
 use crate::decisions::waiter::CANCEL_TIMEOUT;
 use crate::protocol::{Holder, Inspection};
@@ -64,7 +65,12 @@ impl PendingAcquire {
             HolderLookup::Found(seen)
                 if error.kind() == ErrorKind::AcquireTimeout && *seen.name == *lock.name =>
             {
-                name_holder(error, &self.without_own_grant(seen)).at(&lock.name)
+                let error = name_holder(error, &self.without_own_grant(seen)).at(&lock.name);
+                // A drop-in reports a timeout in its library's words, or only returns false.
+                if seen.is_rebuilt && lock.options.is_drop_in() {
+                    log!(warn, "{error}");
+                }
+                error
             }
             _ => error.at(&lock.name),
         }

@@ -241,10 +241,8 @@ fn step_after_info(
 ) -> Result<(ServerId, Step, Command)> {
     let mut report = match reply {
         Ok(reply) => reply.text().unwrap_or_default().to_owned(),
-        // The settings of a fail-over don't come from `INFO`, which the manual's ACL user lacks.
-        Err(error) if topology.has_replicas() && error.kind() != ErrorKind::Unavailable => {
-            format!("info_error:{error}")
-        }
+        // The rest of the report doesn't come from `INFO`, which the manual's ACL user lacks.
+        Err(error) if error.kind() != ErrorKind::Unavailable => format!("info_error:{error}"),
         Err(error) => return Err(error),
     };
     match topology {
