@@ -1,7 +1,8 @@
-"""Counts second holders after a restart, a fail-over and eviction, beside other libraries.
+"""Counts second holders after faults, and times how soon a free lock is granted again.
 
-.venv/bin/python bench/second_holders.py takes several minutes, and prints a Markdown table. It
-uses the package of FENCELOCK_BENCH_PYTHON or .venv. docs/reference/guarantees.md has the method.
+.venv/bin/python bench/second_holders.py takes several minutes, and prints Markdown tables. It uses
+the package of FENCELOCK_BENCH_PYTHON or .venv. docs/reference/guarantees.md has the method.
+The silent host needs network namespaces: root or user namespaces, and ip, unshare and nsenter.
 
 Each library has two processes, the holder and the rival. Each process has a client for each trial,
 as a trial has a server of its own. The adapters answer:
@@ -12,12 +13,17 @@ as a trial has a server of its own. The adapters answer:
     release         each client releases it; ok, then 1 for each that still had it, else 0
     poll            each client starts to try for the lock, until it gets it
     granted         ok, then 1 for each client that has got it, else 0
+    time INDEX      this client starts to try for another lock, which is free, until it gets it
+    join URL        starts a further client, which connects, and then does as for `poll` and `time`
+    times           ok, then the seconds that this took, for each client that has got it
 """
 
 import argparse
 import itertools
+import sched
 import shlex
 import socket
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -25,9 +31,10 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
-from harness import contenders, pinned
+from harness import contenders, network, pinned
 from harness.adapter_process import AdapterProcess
 from harness.connection import Connection, ServerError
 from harness.contenders import BENCH, OUT, VENV_PYTHON, Contender
@@ -39,6 +46,10 @@ REDIS_PY = "redis==8.2.1"
 WORK_AFTER_FAULT_S = 15
 WORK_BEFORE_FAULT_S = 1
 DOWNTIME_S = 1
+# A library's trials begin their faults evenly over this time, which is a renewal's interval in
+# fencelock. A renewal reveals a fault, so the result could otherwise depend on one lucky moment.
+SPREAD_S = 10 / 3
+NOT_RUN = "not run"
 LIMIT_S = 60
 # A key that is written just after the grant, with an expiry. Each fault must lose it.
 CANARY = "canary"
@@ -59,6 +70,8 @@ def wait_until(what: str, is_done: Callable[[], bool]) -> None:
 
 class Redis:
     """A private server that can be killed, and started again with the same port and folder."""
+
+    host = "127.0.0.1"
 
     def __init__(self, stack: ExitStack, *options: str) -> None:
         # A bound socket that doesn't listen reserves the port while the server is down.
@@ -81,8 +94,12 @@ class Redis:
         self._process.kill()
         self._process.wait()
 
+    @property
+    def url(self) -> str:
+        return f"redis://{self.host}:{self.port}"
+
     def request(self, *words: str) -> Any:
-        with closing(Connection(self.port)) as connection:
+        with closing(Connection(self.port, self.host)) as connection:
             return connection.request(*words)
 
     def info(self, field: str) -> str:
@@ -94,12 +111,32 @@ class Redis:
         return False
 
 
+class RedisHost(Redis):
+    """A server in a network namespace of its own, which is unreachable until its cable is in."""
+
+    def __init__(self, stack: ExitStack, address: network.Address) -> None:
+        self.host = address.ip
+        self.port = 6379
+        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="fencelock-bench-"))
+        self._pid_file = Path(folder, "pid")
+        self._command = ["unshare", "--net", "redis-server", "--protected-mode", "no"]
+        self._command += ["--dir", folder, "--save", "", "--pidfile", str(self._pid_file)]
+        stack.callback(self.kill)
+        self.start()
+        self.cable = network.Cable(self._process.pid, address)
+
+    def _is_ready(self) -> bool:
+        return self._pid_file.exists()
+
+
 class NoFault:
     """The control, and the steps of a trial that each fault fills in."""
 
     title = "no fault"
     options: tuple[str, ...] = ()
     loses_canary = False
+    has_late_rival = False
+    """Whether the rival connects only when the fault has ended."""
 
     def __init__(self, stack: ExitStack) -> None:
         self.server = Redis(stack, *self.options)
@@ -181,7 +218,36 @@ class Eviction(NoFault):
             raise TrialError("the server evicted nothing")
 
 
-FAULTS = (NoFault, EmptyRestart, SnapshotRestart, FailOver, Eviction)
+class SilentHost(NoFault):
+    title = "the host dies in silence, and an empty server gets its address"
+    loses_canary = True
+    # A rival that knew the old server would see the change, and begin a pause for the holder.
+    has_late_rival = True
+
+    def __init__(self, stack: ExitStack) -> None:
+        address = network.Address()
+        self._old = RedisHost(stack, address)
+        self._new = RedisHost(stack, address)
+        self._old.cable.plug()
+        self.server = self._old
+
+    def begin(self) -> None:
+        self._old.cable.unplug()
+        self._old.kill()
+
+    def end(self) -> None:
+        self._new.cable.plug()
+        self.server = self._new
+
+
+FAULTS = {
+    "none": NoFault,
+    "restart": EmptyRestart,
+    "snapshot": SnapshotRestart,
+    "fail-over": FailOver,
+    "eviction": Eviction,
+    "silent-host": SilentHost,
+}
 
 
 def make_redis_py() -> Contender:
@@ -215,11 +281,17 @@ LIBRARIES = [
 
 @dataclass(frozen=True)
 class Result:
-    """One cell of the table."""
+    """One library's outcome for one fault."""
 
     version: str
     second_holders: int
     kept_locks: int
+    free_lock_times_s: list[float]
+    """For each trial, the time from the end of the fault until a free lock was granted."""
+
+    def format_times(self) -> str:
+        times = self.free_lock_times_s
+        return f"{statistics.median(times):.2f} ({max(times):.2f})"
 
 
 class Cell:
@@ -228,39 +300,57 @@ class Cell:
     def __init__(self, stack: ExitStack, library: Contender, trials: list[NoFault]) -> None:
         self.name = library.name
         self.trials = trials
-        self.holder = self._start(stack, library)
-        self.rival = self._start(stack, library)
+        servers = [trial.server for trial in trials]
+        self.holder = self._start(stack, library, servers)
+        self._has_late_rival = trials[0].has_late_rival
+        # A late rival first uses another server, so that its times don't include loading its code.
+        self.rival = self._start(
+            stack, library, [Redis(stack)] if self._has_late_rival else servers
+        )
+
+    def start_work(self) -> None:
+        self.holder.request("hold")
+        self.rival.request("hold" if self._has_late_rival else "poll")
 
     def granted(self) -> list[bool]:
         return [word == "1" for word in self.rival.request("granted")]
+
+    def inflict(self) -> None:
+        """Runs the faults, each for DOWNTIME_S."""
+        schedule = sched.scheduler()
+        for index in range(len(self.trials)):
+            schedule.enter(index * SPREAD_S / len(self.trials), 0, self._begin, (schedule, index))
+        schedule.run()
+
+    def _begin(self, schedule: sched.scheduler, index: int) -> None:
+        self.trials[index].begin()
+        schedule.enter(DOWNTIME_S, 0, self._end, (index,))
+
+    def _end(self, index: int) -> None:
+        """Ends a fault, and checks that it has lost what was written after the grant."""
+        trial = self.trials[index]
+        trial.end()
+        self.rival.request(f"join {trial.server.url}" if self._has_late_rival else f"time {index}")
+        if bool(trial.server.request("EXISTS", CANARY)) == trial.loses_canary:
+            raise TrialError(f"{trial.title}: the key {CANARY} is not as expected")
+
+    def _times(self) -> list[float]:
+        return [float(word) for word in self.rival.request("times")]
 
     def finish(self) -> Result:
         second_holders = sum(self.granted())
         kept_locks = self.holder.request("release").count("1")
         # A rival that has stopped working would also have counted as no second holder.
         wait_until(f"{self.name}'s rivals to get the released lock", lambda: all(self.granted()))
-        return Result(self.holder.features["version"], second_holders, kept_locks)
+        wait_until(f"{self.name}'s free locks", lambda: len(self._times()) == len(self.trials))
+        return Result(self.holder.features["version"], second_holders, kept_locks, self._times())
 
-    def _start(self, stack: ExitStack, library: Contender) -> AdapterProcess:
+    def _start(self, stack: ExitStack, library: Contender, servers: list[Redis]) -> AdapterProcess:
         process = AdapterProcess(library.command, next(CORES), LIMIT_S)
         stack.callback(process.stop)
         process.move(pinned.ALLOWED)
-        urls = [f"redis://127.0.0.1:{trial.server.port}" for trial in self.trials]
-        process.request(f"connect {' '.join(urls)}")
+        process.request(f"connect {' '.join(server.url for server in servers)}")
         return process
-
-
-def inflict(trials: Sequence[NoFault]) -> None:
-    """Runs the faults, and checks that each has lost what was written after the grant."""
-    ends = []
-    for trial in trials:
-        trial.begin()
-        ends.append(time.monotonic() + DOWNTIME_S)
-    for trial, end in zip(trials, ends, strict=True):
-        time.sleep(max(0, end - time.monotonic()))
-        trial.end()
-        if bool(trial.server.request("EXISTS", CANARY)) == trial.loses_canary:
-            raise TrialError(f"{trial.title}: the key {CANARY} is not as expected")
 
 
 def measure(fault: type[NoFault], libraries: Sequence[Contender], count: int) -> list[Result]:
@@ -270,8 +360,7 @@ def measure(fault: type[NoFault], libraries: Sequence[Contender], count: int) ->
         for trial in trials:
             trial.prepare()
         for cell in cells:
-            cell.holder.request("hold")
-            cell.rival.request("poll")
+            cell.start_work()
         for trial in trials:
             trial.server.request("SET", CANARY, "1", "EX", "3600")
         time.sleep(WORK_BEFORE_FAULT_S)
@@ -279,9 +368,22 @@ def measure(fault: type[NoFault], libraries: Sequence[Contender], count: int) ->
             if any(cell.granted()):
                 raise TrialError(f"{cell.name} had a second holder before the fault")
         for cell in cells:
-            inflict(cell.trials)
+            cell.inflict()
         time.sleep(WORK_AFTER_FAULT_S)
         return [cell.finish() for cell in cells]
+
+
+def format_table(
+    titles: Sequence[str],
+    results: dict[str, list[Result] | None],
+    format_cell: Callable[[Result], str],
+) -> str:
+    """Returns a row for each fault's title. A fault without results says so in each cell."""
+    rows = table_header("fault", *titles)
+    for fault, found in results.items():
+        cells = [NOT_RUN] * len(titles) if found is None else map(format_cell, found)
+        rows.append(row(fault, *cells))
+    return "\n".join(rows)
 
 
 def main() -> None:
@@ -290,22 +392,38 @@ def main() -> None:
     )
     names = [library.name for library in LIBRARIES]
     parser.add_argument("--only", nargs="+", choices=names, default=names)
+    parser.add_argument("--faults", nargs="+", choices=FAULTS, default=list(FAULTS))
     parser.add_argument("--trials", type=int, choices=range(1, 21), default=10, metavar="1..20")
     args = parser.parse_args()
     libraries = [library for library in LIBRARIES if library.name in args.only]
     if missing := contenders.find_missing_toolchains(libraries) or contenders.build(libraries):
         sys.exit("\n".join(f"error: {name}: {reason}" for name, reason in missing.items()))
-    rows = []
-    for fault in FAULTS:
-        results = measure(fault, libraries, args.trials)
-        kept = [f"{it.name} {r.kept_locks}" for it, r in zip(libraries, results, strict=True)]
+    faults = [fault for name, fault in FAULTS.items() if name in args.faults]
+    results: dict[str, list[Result] | None] = {fault.title: None for fault in faults}
+    warning = None
+    if SilentHost in faults and (obstacle := network.find_obstacle()):
+        faults.remove(SilentHost)
+        warning = (
+            f"error: the silent host is {NOT_RUN}, as it needs root or user namespaces, "
+            f"and ip, unshare and nsenter: {obstacle}"
+        )
+        print(warning, file=sys.stderr)
+    if not faults:
+        sys.exit(1)
+    for fault in faults:
+        if fault is SilentHost:
+            network.enter()
+        results[fault.title] = found = measure(fault, libraries, args.trials)
+        kept = [f"{it.name} {r.kept_locks}" for it, r in zip(libraries, found, strict=True)]
         print(f"{fault.title}: locks kept until the release: {', '.join(kept)}", file=sys.stderr)
-        rows.append(row(fault.title, *(str(result.second_holders) for result in results)))
     with ExitStack() as stack:
         version = Redis(stack).info("redis_version")
+    titles = [f"{it.name} {r.version}" for it, r in zip(libraries, found, strict=True)]
     print(f"Trials with a second holder, of {args.trials}, on Redis {version}:\n")
-    titles = [f"{it.name} {r.version}" for it, r in zip(libraries, results, strict=True)]
-    print(*table_header("fault", *titles), *rows, sep="\n")
+    print(format_table(titles, results, lambda result: str(result.second_holders)))
+    print("\nSeconds from the fault's end until a free lock is granted, as median (longest):\n")
+    print(format_table(titles, results, Result.format_times))
+    sys.exit(warning)
 
 
 if __name__ == "__main__":

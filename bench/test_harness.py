@@ -14,6 +14,7 @@ import features
 import incident
 import pytest
 import run
+import second_holders
 import sets
 from harness import overview, pinned, slow_relay
 from harness.adapter_process import AdapterProcess, ContenderError
@@ -350,3 +351,19 @@ def test_the_table_of_features_shows_ratios_gaps_and_failures() -> None:
     lines = features.format_table(columns, rows, cases).splitlines()[2:]
     cells = [line.split("|")[-2].strip() for line in lines]
     assert cells == ["**4 µs**", "2.5 / 250", "**failed** / **failed**", "lacks it"]
+
+
+def test_a_silent_host_that_cannot_run_gives_an_error_and_no_figure(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> None:
+    result = second_holders.Result("1", 0, 3, [0.1, 0.2, 0.9])
+    monkeypatch.setattr(second_holders, "measure", lambda *_: [result])
+    # The path has the server, but not the tools for namespaces.
+    (tmp_path / "redis-server").symlink_to(str(shutil.which("redis-server")))
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(sys, "argv", ["", "--only", "fencelock", "--faults", "none", "silent-host"])
+    with pytest.raises(SystemExit, match="needs root or user namespaces"):
+        second_holders.main()
+    lines = capsys.readouterr().out.splitlines()
+    assert "| no fault | 0.20 (0.90) |" in lines
+    assert lines.count(f"| {second_holders.SilentHost.title} | not run |") == 2

@@ -6,22 +6,37 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Redis } from "ioredis";
 import Redlock from "redlock";
 
+const NAME = "invoice";
+const FREE_NAME = "report";
 const POLL_MS = 100;
 // Only `using` renews a lock, and then near its end. So the TTL outlasts the work.
 const TTL_MS = 120_000;
 
-const acquire = (redlock) => redlock.acquire(["invoice"], TTL_MS);
+const connect = (url) => new Redlock([new Redis(url)]);
+const acquire = (redlock, name) => redlock.acquire([name], TTL_MS);
 const outcome = (promise) => promise.then(() => 1).catch(() => 0);
 
 let clients = [];
 let locks = [];
-let granted = [];
+const granted = [];
+const times = [];
 
-async function poll(redlock, index) {
-    while (!(await outcome(acquire(redlock)))) {
+async function poll(redlock, name) {
+    while (!(await outcome(acquire(redlock, name)))) {
         await sleep(POLL_MS);
     }
+}
+
+async function rival(redlock) {
+    const index = granted.push(0) - 1;
+    await poll(redlock, NAME);
     granted[index] = 1;
+}
+
+async function timeFreeLock(redlock) {
+    const begun = performance.now();
+    await poll(redlock, FREE_NAME);
+    times.push((performance.now() - begun) / 1000);
 }
 
 const requests = {
@@ -30,17 +45,21 @@ const requests = {
         return [`version=${JSON.parse(manifest).version.replace("v", "")}`];
     },
     connect(...urls) {
-        clients = urls.map((url) => new Redlock([new Redis(url)]));
+        clients = urls.map(connect);
     },
     async hold() {
-        locks = await Promise.all(clients.map(acquire));
+        locks = await Promise.all(clients.map((redlock) => acquire(redlock, NAME)));
     },
     release: () => Promise.all(locks.map((lock) => outcome(lock.release()))),
-    poll() {
-        granted = clients.map(() => 0);
-        clients.forEach(poll);
-    },
+    poll: () => clients.forEach(rival),
     granted: () => granted,
+    time: (index) => void timeFreeLock(clients[index]),
+    join(url) {
+        const redlock = connect(url);
+        timeFreeLock(redlock);
+        rival(redlock);
+    },
+    times: () => times,
 };
 
 for await (const line of createInterface({ input: process.stdin })) {
