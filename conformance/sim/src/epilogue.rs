@@ -22,16 +22,22 @@ const BRIEF_PERIOD: Duration = ms(1_250);
 const REFUSAL_TIME: Duration = ms(60_000);
 /// For how many seconds at the end of that refusal the client's connections are counted.
 const COUNTED_SECONDS: u32 = 20;
+/// After how long a client may walk through all slots again.
+const WALK_INTERVAL: Duration = ms(5_500);
 /// How long a restart takes.
 const RESTART_TIME: Duration = ms(100);
 
 impl World<'_> {
-    /// Has a running client try a lock on each primary, twice. That must sweep all ended leases.
+    /// Has a running client try a lock on each primary, twice. That must sweep all ended leases. The
+    /// tries are some seconds apart, as a client takes the servers behind a proxy for one.
     pub(crate) fn try_further_locks(&mut self) {
         for _ in 0..2 {
-            self.visit_each_primary();
-            self.await_visitors();
+            for primary in 0..self.deployment.primaries() {
+                self.visit(primary);
+                self.run_until(self.io.now + WALK_INTERVAL);
+            }
         }
+        self.await_visitors();
     }
 
     /// Runs the epilogues that the plan has. No client runs before or after.
@@ -150,15 +156,17 @@ impl World<'_> {
         self.inject(&fault);
     }
 
-    /// Has the first client acquire a lock on each primary that nobody has used before.
     fn visit_each_primary(&mut self) {
-        for primary in 0..self.deployment.primaries() {
+        (0..self.deployment.primaries()).for_each(|primary| self.visit(primary));
+    }
+
+    /// Has the first client acquire a lock of a primary that nobody has used before.
+    fn visit(&mut self, primary: usize) {
+        self.visits += 1;
+        while self.deployment.primary_of_lock(&visited_lock(self.visits)) != primary {
             self.visits += 1;
-            while self.deployment.primary_of_lock(&visited_lock(self.visits)) != primary {
-                self.visits += 1;
-            }
-            self.add_visitor(0, Role::Visitor(self.visits));
         }
+        self.add_visitor(0, Role::Visitor(self.visits));
     }
 
     fn add_visitor(&mut self, client: usize, role: Role) {

@@ -53,7 +53,9 @@ impl Caller {
         let limit = if let Wait::For(time) = task.wait { time } else { Duration::ZERO };
         // The client's clock may be 2 % fast.
         let latest_end = began + (limit + AWAITED_PAUSE) * 98 / 100;
-        let left = pause_left(error);
+        // The pause of PostgreSQL has the same error, but only a periodic job waits for its end.
+        let has_paused = cx.io.disturbances.0.iter().any(|one| one.pauses_grants);
+        let left = pause_left(error).filter(|_| has_paused);
         let could_wait =
             |left: Duration| left < AWAITED_PAUSE && cx.io.now + left + LAST_TRY_TIME < latest_end;
         let has_no_other_cause = || match error.kind() {

@@ -19,7 +19,7 @@ pub(super) const LEDGER_END: &[u8] = b"held:fl:w";
 /// How many leases fill a server.
 const FILLERS: usize = 6;
 /// A lease that has ended at most this many ms before the last check may have missed the last sweep.
-const SWEEP_AGE_MS: i64 = 45_000;
+const SWEEP_AGE_MS: i64 = 60_000;
 
 /// The ledger for a lock's slot, whose hash tag is the smallest number in that slot.
 fn ledger_of_slot(lock: &str) -> String {
@@ -57,25 +57,43 @@ fn records_in<'a>((key, entry): (&Bytes, &'a Entry)) -> &'a [(i64, Bytes)] {
     }
 }
 
-/// Whether a key without an expiry belongs to a lease that still lasts, and that a later sweep finds by
-/// a ledger. A ledger itself may list only such leases.
-pub(super) fn is_of_lasting_lease(keyspace: &Keyspace, key: &Bytes, entry: &Entry) -> bool {
-    let lasts = |stem: &[u8]| match keyspace.entry([stem, b"h"].concat()) {
+/// Whether the lease with this record lasts, or has ended only lately.
+fn lasts(keyspace: &Keyspace, record: &[u8]) -> bool {
+    let Some(stem) = record.strip_suffix(b"f") else { return false };
+    match keyspace.entry([stem, b"h"].concat()) {
         Some(Entry { data: Data::Zset(ends), .. }) => {
             ends.iter().any(|(end, _)| keyspace.now_ms() - SWEEP_AGE_MS < end / SLOT_RANGE)
         }
         _ => false,
-    };
-    if key.ends_with(LEDGER_END) {
-        let mut records = records_in((key, entry)).iter();
-        return records.all(|(_, record)| record.strip_suffix(b"f").is_some_and(lasts));
     }
-    let Some((b'f' | b'h' | b'i', stem)) = key.split_last() else { return false };
-    let mut records = keyspace.keys().flat_map(records_in);
-    lasts(stem) && records.any(|(_, record)| record.strip_suffix(b"f") == Some(stem))
 }
 
 impl Redis {
+    /// Whether a key without an expiry may stay after the last sweep: a ledger lists it, and its lease
+    /// still lasts. A ledger itself may list only such leases.
+    pub(super) fn awaits_sweep(&self, node: NodeId, key: &Bytes, entry: &Entry) -> bool {
+        let keyspace = &self.servers[node].keyspace;
+        let may_stay =
+            |ledger: &[u8], record: &[u8]| lasts(keyspace, record) || !self.is_swept(ledger);
+        if key.ends_with(LEDGER_END) {
+            return records_in((key, entry)).iter().all(|(_, record)| may_stay(key, record));
+        }
+        let Some((b'f' | b'h' | b'i', stem)) = key.split_last() else { return false };
+        let own = [stem, b"f"].concat();
+        keyspace.keys().any(|(ledger, entry)| {
+            let mut records = records_in((ledger, entry)).iter();
+            records.any(|(_, record)| **record == *own) && may_stay(ledger, &own)
+        })
+    }
+
+    /// Whether an undisturbed client sweeps a ledger of a server that is not full. A fault can hide the
+    /// policy from a client, or fail its proof of one server. It then writes a ledger that no other uses.
+    fn is_swept(&self, ledger: &[u8]) -> bool {
+        let is_guarded = self.may_evict || !self.has_info || self.proxy.is_some();
+        let has_one_ledger = self.shards.len() == 1 && self.has_channels;
+        is_guarded && !(has_one_ledger && ledger.contains(&b'{'))
+    }
+
     /// Fills a primary with the leases of a client that has died, which end after `length`. Each has a
     /// slot that no other lock uses.
     pub(super) fn fill_with_leases(

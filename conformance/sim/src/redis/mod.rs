@@ -494,24 +494,31 @@ impl Deployment for Redis {
 
     fn leftovers(&mut self, io: &mut Io) -> Vec<String> {
         let mut leftovers = Vec::new();
-        let (has_proxy, keeps_records) = (self.proxy.is_some(), self.may_lack_watermark());
+        let has_proxy = self.proxy.is_some();
+        // Without channels, a client can't prove that it has one server, and so has no watermark.
+        let keeps_records =
+            self.may_lack_watermark() || !self.has_channels && self.topology != Topology::Cluster;
         let record_life = i64::try_from((ms(120_000) + self.stepped_back).as_millis()).unwrap_or(0);
-        let marker_keys = [MARKER.to_owned(), format!("{{{MARKER}}}:fl:f")];
+        let marker_keys =
+            [MARKER.to_owned(), format!("{{{MARKER}}}:fl:f"), format!("{{{MARKER}}}:fl:i")];
         for node in 0..self.servers.len() {
             // A restart from a snapshot can restore keys of a slot that has moved away since. Redis
             // keeps them, and no client can reach them.
             let foreign_slots = self.slots.moved_elsewhere(self.servers[node].shard);
-            let keyspace = self.keyspace(node, io.now);
+            self.keyspace(node, io.now);
+            let keyspace = &self.servers[node].keyspace;
             for (key, entry) in keyspace.keys() {
                 let may_stay = match entry.expires.map(|expires| expires - keyspace.now_ms()) {
                     _ if foreign_slots.contains(&slot_of_key(key)) => true,
                     Some(_) if marker_keys.iter().any(|own| own.as_bytes() == &key[..]) => true,
                     Some(_) if key.ends_with(b"watermark:fl:w") => !has_proxy,
                     _ if key.ends_with(b"pause:fl:w") => true,
+                    // A sweep that finds a ledger by a scan doesn't know whether it needs the records.
+                    Some(_) if self.fillers.contains(key) => true,
                     Some(life) if key.ends_with(b":f") => {
                         has_proxy || keeps_records || life <= record_life
                     }
-                    None => ledgers::is_of_lasting_lease(keyspace, key, entry),
+                    None => self.awaits_sweep(node, key, entry),
                     Some(_) => false,
                 };
                 if !may_stay {

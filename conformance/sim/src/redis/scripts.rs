@@ -188,6 +188,12 @@ impl Redis {
         self.publish(io, node, published);
         let reply = Reply::from(reply);
         if &*name == "pause" {
+            // A client can't tell that a pause has begun if it has no memo, or if it sees neither the
+            // server's id nor a sign in the script cache.
+            let lacks_sign = matches!(arguments, [b"none" | b"promoted", ..]);
+            if keys.is_empty() || !self.has_info && lacks_sign {
+                self.servers[node].history.forget_pause();
+            }
             self.note_pause(io, id, node, &reply);
         }
         for (lock, before) in holders {
