@@ -10,7 +10,7 @@ use super::sentinels::{SentinelOutcome, Sentinels};
 use super::slot_map::{Changes, Cluster, RefreshOutcome, Tags};
 use super::{Operation, RedisProtocol};
 use crate::base::clock::Moment;
-use crate::base::error::{Error, Redirect, Result};
+use crate::base::error::{Error, ErrorKind, Redirect, Result};
 use crate::base::ids::{ConnectionId, ServerId};
 use crate::base::log::log;
 use crate::base::url::Host;
@@ -147,6 +147,12 @@ impl Topology {
     }
 }
 
+/// Whether a node's error calls for new slot maps, as its replica may take over. A node that refuses
+/// the login is alive, and the others would refuse it, too.
+fn may_fail_over(error: &Error) -> bool {
+    error.is_retryable() && error.kind() != ErrorKind::Denied
+}
+
 impl RedisProtocol {
     /// Returns the open server for an operation; `None` if it has to wait for discovery or a
     /// connection.
@@ -258,7 +264,7 @@ impl RedisProtocol {
         }
         match &mut self.topology {
             Topology::Sentinels(sentinels) => sentinels.mark_suspect(),
-            Topology::Cluster(cluster) if error.is_retryable() => {
+            Topology::Cluster(cluster) if may_fail_over(error) => {
                 let was_silent = cluster.is_silent(server);
                 cluster.note_silence(server, now);
                 if !was_silent {
@@ -321,7 +327,7 @@ impl RedisProtocol {
                     }
                 }
             }
-            (None, Some(server)) if error.is_retryable() => {
+            (None, Some(server)) if may_fail_over(error) => {
                 if let Some(cluster) = self.topology.cluster_mut()
                     && server != ServerId::ONLY
                 {
