@@ -6,7 +6,7 @@ use fencelock_sim::Feature::{
     NoChannels, NoInfo, Once, Periodic, Readers, RecoveryPause, RefusedClient, Sets, SilentHost,
     Slots,
 };
-use fencelock_sim::{Feature, Plan, Rule, ms};
+use fencelock_sim::{Fault, Feature, Plan, Rule, ms};
 
 use crate::directed::{assert_no_rule_is_broken, plans};
 use crate::planted::{Bug, assert_finds};
@@ -57,6 +57,26 @@ fn the_pause_begins_when_a_restarted_server_accepts_writes() {
         let plans = nested("redis", features, ("refuse-writes", 3), "restart-stale", 3);
         assert_no_rule_is_broken(plans);
     }
+}
+
+#[test]
+fn passing_errors_of_a_server_that_refuses_writes_do_not_skip_its_pause() {
+    let with_errors = |mut plan: Plan| {
+        let restarts = plan.faults.iter().filter(|fault| fault.name == "restart-empty");
+        let errors: Vec<_> = restarts
+            .map(|fault| Fault {
+                name: "late-errors",
+                at: fault.at + ms(200),
+                length: ms(2_000),
+                ..*fault
+            })
+            .collect();
+        plan.faults.extend(errors);
+        plan.faults.sort_by_key(|fault| fault.at);
+        plan
+    };
+    let plans = nested("redis", &[Election, Once], ("refuse-writes", 4), "restart-empty", 4);
+    assert_no_rule_is_broken(plans.map(with_errors));
 }
 
 #[test]

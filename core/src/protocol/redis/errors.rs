@@ -414,6 +414,11 @@ pub(super) fn is_out_of_memory(error: &Error) -> bool {
     error.outage_code() == Some("OOM")
 }
 
+/// Whether [`read`] has made this error from the reply to a hash that the server does not know.
+pub(super) fn is_unknown_script(error: &Error) -> bool {
+    error.what().contains("NOSCRIPT")
+}
+
 pub(super) fn unexpected_cluster() -> Error {
     Error::unavailable("the server is one of a cluster").with_redirect(Redirect::InCluster)
 }
