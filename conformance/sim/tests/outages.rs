@@ -159,6 +159,13 @@ fn an_idle_holder_notices_a_new_host_within_its_pause() {
 }
 
 #[test]
+fn a_holder_without_channels_that_waits_for_replicas_notices_a_new_host() {
+    let plans =
+        plans("cluster", &[SilentHost, NoChannels], &[]).map(|plan| Plan { clients: 2, ..plan });
+    assert_no_rule_is_broken(plans.filter(|plan| plan.to_string().contains("min_")).take(8));
+}
+
+#[test]
 fn an_idle_client_that_is_refused_backs_off() {
     for backend in BACKENDS {
         // With a `credentials` function, a refused login is retried.

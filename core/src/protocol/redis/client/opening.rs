@@ -107,7 +107,7 @@ impl Servers {
         let Some(connection) = self.connections.get_mut(&number) else { return };
         let (server_id, deadline) = (connection.server, connection.deadline);
         if connection.replicates {
-            return self.start_round(number, now);
+            return self.ping_before_round(number, now);
         }
         if self.opening(server_id).is_some_and(|opening| opening.requests == number) {
             if let Err(error) = self.ask_for_pause(server_id, now) {

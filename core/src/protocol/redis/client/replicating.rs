@@ -28,7 +28,7 @@ use crate::protocol::redis::replies::{Exchange, is_restored, read_extend, split_
 use crate::protocol::redis::resp::Reply;
 use crate::protocol::{Claim, Replicated, unparsable_reply};
 
-/// A command on a replication connection.
+/// A command for a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Step {
     /// Renews `count` leases of a job, from the index `at`.
@@ -40,6 +40,8 @@ pub(super) enum Step {
     Wait,
     /// Checks whether the server has enough replicas at all. Holds the count that WAIT returned.
     Count(u32),
+    /// Tests the shared connection, on behalf of the round of this new connection.
+    Ping(ConnectionId),
 }
 
 /// The leases that one request wants replicated.
@@ -73,6 +75,8 @@ struct Round {
     is_outdated: bool,
     /// Whether the connection's login ends with the check of the server's identity.
     checks_identity: bool,
+    /// Whether the first renewals were sent.
+    has_started: bool,
 }
 
 /// The replication jobs in progress, and their connections.
@@ -196,6 +200,7 @@ impl Servers {
                 first_count: None,
                 is_outdated: false,
                 checks_identity: link.is_some_and(|link| link.is_recognizable),
+                has_started: false,
             };
             self.replicating.rounds.insert(number, round);
             if idle.is_some() {
@@ -237,8 +242,29 @@ impl Servers {
         }
     }
 
+    /// Delays the round of a new connection that can't check the server's identity, until the shared
+    /// connection has answered. Otherwise a new host could deny a lease before the client knows of its
+    /// recovery pause.
+    pub(super) fn ping_before_round(&mut self, number: ConnectionId, now: Moment) {
+        let Some(&Round { server, deadline, .. }) = self.replicating.rounds.get(&number) else {
+            return;
+        };
+        let sent = Sent::Replicating(Step::Ping(number));
+        if self
+            .command(server, &Command::new("PING"), Times { sent: now, deadline }, sent)
+            .is_none()
+        {
+            self.close_connection(number, broken("another connection has failed"), now);
+        }
+    }
+
     /// Sends the first commands of the round on a connection that has logged in.
-    pub(super) fn start_round(&mut self, number: ConnectionId, now: Moment) {
+    fn start_round(&mut self, number: ConnectionId, now: Moment) {
+        self.replicating
+            .rounds
+            .get_mut(&number)
+            .into_iter()
+            .for_each(|round| round.has_started = true);
         self.renew_and_wait(number, Job::batch_ranges, now);
     }
 
@@ -302,6 +328,13 @@ impl Servers {
         result: Result<Reply>,
         now: Moment,
     ) {
+        if let Step::Ping(waiting) = step {
+            return match result {
+                // The user may lack the permission for PING, but the server has answered.
+                Err(error) if error.is_retryable() => self.close_connection(waiting, error, now),
+                _ => self.start_round(waiting, now),
+            };
+        }
         let Some(round) = self.replicating.rounds.get_mut(&number) else { return };
         let state =
             self.connections.get_mut(&number).and_then(|connection| connection.state.as_mut());
@@ -365,6 +398,7 @@ impl Servers {
                 self.wait_for_replicas(number, wanted, deadline, now);
             }
             Step::Count(count) => self.finish_round(number, &Ok(count), now),
+            Step::Ping(_) => {}
         }
     }
 
@@ -407,6 +441,13 @@ impl Servers {
         self.events.extend(unsent.map(|job| ServerEvent::Unsent { request: job.request }));
         for round in self.replicating.rounds.values_mut() {
             round.is_outdated |= round.server == server;
+        }
+        // Nothing can show any more that the new connection of such a round leads to the same server.
+        let is_unchecked = |(&number, round): (&ConnectionId, &Round)| {
+            (round.is_outdated && !round.checks_identity && !round.has_started).then_some(number)
+        };
+        for number in self.replicating.rounds.iter().filter_map(is_unchecked).collect::<Vec<_>>() {
+            self.close_connection(number, broken("another connection has failed"), now);
         }
         self.close_idle_replication(server, now);
     }
