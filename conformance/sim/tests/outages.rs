@@ -166,6 +166,17 @@ fn a_holder_without_channels_that_waits_for_replicas_notices_a_new_host() {
 }
 
 #[test]
+fn a_client_with_an_old_slot_map_awaits_no_pause_of_a_replica() {
+    // The clients' last locks are their first on some nodes.
+    let plans = plans("cluster", &[RecoveryPause], &[]).map(|plan| {
+        let fault =
+            Fault { name: "fail-over-crashed", at: ms(58_000), length: ms(1_000), seed: plan.seed };
+        Plan { faults: vec![fault], ..plan }
+    });
+    assert_no_rule_is_broken(plans.take(8));
+}
+
+#[test]
 fn an_idle_client_that_is_refused_backs_off() {
     for backend in BACKENDS {
         // With a `credentials` function, a refused login is retried.

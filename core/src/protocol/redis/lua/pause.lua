@@ -22,6 +22,10 @@ local function text_of(reply) return type(reply) == 'string' and reply or '' end
 local info = text_of(try('INFO', 'server')) .. text_of(try('INFO', 'replication'))
 local id, replication_id = string.match(info, 'run_id:(%x+)'), string.match(info, 'master_replid:(%x+)')
 id = id and id .. (string.find(info, 'second_repl_offset:%d') and replication_id or '') or '-'
+-- A cluster's replica refuses the memo's key, so no refused write shows its role. Its pause would only delay the redirect.
+if length > 0 and not memo and string.find(info, 'role:slave', 1, true) then
+  return redis.error_reply('READONLY it grants no locks')
+end
 
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
