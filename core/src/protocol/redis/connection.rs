@@ -273,7 +273,12 @@ impl<T> ConnectionState<T> {
 
     /// Sends a plain command.
     pub fn command(&mut self, command: &Command, times: Times, reply_receiver: T) {
-        self.send(command, times, Kind::Command(reply_receiver));
+        self.send(command, times, Kind::Command(reply_receiver, false));
+    }
+
+    /// Sends a plain command that the server answers at once, so that a delay counts as silence.
+    pub(crate) fn check(&mut self, command: &Command, times: Times, reply_receiver: T) {
+        self.send(command, times, Kind::Command(reply_receiver, true));
     }
 
     /// Switches to RESP3 and subscribes, so that messages arrive between the replies. Each command
@@ -453,7 +458,7 @@ impl<T> ConnectionState<T> {
                 let error = errors::read(&error.with_diagnosis(&missing)).maybe_done();
                 Some(Event::Answer(reply_receiver, Err(error)))
             }
-            (Kind::Command(reply_receiver), reply) => {
+            (Kind::Command(reply_receiver, _), reply) => {
                 Some(Event::Answer(reply_receiver, self.command_result(reply)))
             }
             (Kind::Watching, Reply::Error(error)) => {
@@ -715,12 +720,13 @@ impl<T> ConnectionState<T> {
     }
 
     /// Returns when to check whether the server is silent. That applies only if it has served before
-    /// and the oldest script call that is still wanted may be retried, which leaves time for that retry.
+    /// and the oldest call or check that is still wanted may be retried, which leaves time for that retry.
     pub fn next_silence_check(&self) -> Moment {
         let mut kinds = self.outstanding.iter().map(|request| &request.kind);
-        let is_skipped = |kind: &Kind<T>| matches!(kind, Kind::Abandoned | Kind::Command(_));
+        let is_skipped = |kind: &Kind<T>| matches!(kind, Kind::Abandoned | Kind::Command(_, false));
         match kinds.find(|kind| !kind.serves_bundles() && !is_skipped(kind)) {
             Some(Kind::Script(call, _)) if !call.once => self.silence.next_check(),
+            Some(Kind::Command(..)) => self.silence.next_check(),
             _ => Moment::NEVER,
         }
     }
@@ -737,6 +743,7 @@ impl<T> ConnectionState<T> {
         for request in &mut self.outstanding {
             let is_over = match &request.kind {
                 Kind::Script(call, _) if is_dead => !call.once || request.times.deadline <= now,
+                Kind::Command(_, true) if is_dead => true,
                 kind => kind.is_awaited() && request.deadline(busy_until) <= now,
             };
             if !is_over {

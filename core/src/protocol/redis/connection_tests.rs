@@ -417,6 +417,16 @@ fn a_silent_connection_that_has_served_fails_before_the_deadline() {
 }
 
 #[test]
+fn an_unanswered_check_counts_as_silence() {
+    let mut state = new_connection();
+    state.call(calls().into_iter().next().unwrap(), times(5), 1);
+    feed(&mut state, &marked(""));
+    state.check(&Command::new("INFO"), times(5), 2);
+    assert_eq!(await_timeout(&mut state), (START + SHORTEST_SILENCE, vec![2]));
+    assert_eq!(state.unusable_reason(), Some(UnusableReason::Silent));
+}
+
+#[test]
 fn the_clients_own_stall_is_not_the_servers_silence() {
     for is_answered in [true, false] {
         let mut state = new_connection();

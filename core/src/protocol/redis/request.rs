@@ -86,7 +86,8 @@ pub(super) enum Kind<T> {
     Script(Call, T),
     /// A call of `diagnose.lua`, which finds out why the server has refused a script.
     Diagnosis(ServerError, T),
-    Command(T),
+    /// A plain command, and whether a missing reply counts as silence.
+    Command(T, bool),
     Bundle(Bundle),
     /// `CLIENT INFO`, which shows the address that the server sees. It precedes the first bundle.
     Address,
@@ -100,13 +101,13 @@ impl<T> Kind<T> {
         match self {
             Self::Script(_, reply_receiver)
             | Self::Diagnosis(_, reply_receiver)
-            | Self::Command(reply_receiver) => Some(reply_receiver),
+            | Self::Command(reply_receiver, _) => Some(reply_receiver),
             _ => None,
         }
     }
 
     pub(super) fn has_reply_receiver(&self) -> bool {
-        matches!(self, Self::Script(..) | Self::Diagnosis(..) | Self::Command(_))
+        matches!(self, Self::Script(..) | Self::Diagnosis(..) | Self::Command(..))
     }
 
     pub(super) fn is_subscription(&self) -> bool {

@@ -436,8 +436,14 @@ impl Servers {
         let number = self.all.get(&server)?.link?.requests;
         let connection = self.connections.get_mut(&number)?;
         let state = connection.state.as_mut()?;
-        state.command(command, times, sent);
-        connection.next_timeout = connection.next_timeout.min(times.deadline);
+        // The kernel sends no keepalive probes while the periodic INFO is unacknowledged.
+        if matches!(sent, Sent::Memory | Sent::Regions) {
+            state.check(command, times, sent);
+        } else {
+            state.command(command, times, sent);
+        }
+        connection.next_timeout =
+            connection.next_timeout.min(times.deadline).min(state.next_silence_check());
         Some((number, state.last_request()))
     }
 
@@ -844,7 +850,7 @@ impl Servers {
                 } else if let Sent::Replicating(step) = sent {
                     self.handle_replication_reply(number, step, Err(timed_out()), now);
                 } else if matches!(sent, Sent::Memory | Sent::Regions) && self.is_open(server) {
-                    // No request waits for a late check, so its timeout leaves the connection open.
+                    // No request waits for a late check, so only silence ends its connection.
                     self.handle_info(server, sent, &Err(timed_out()));
                 } else if let Some(connection) = self.connections.get_mut(&number)
                     && let Some(state) = &mut connection.state
