@@ -140,12 +140,11 @@ pub(crate) fn describe_taken(name: &str, seen: Option<&Inspection>) -> String {
     };
     let time = seen.holders.first().and_then(held_for).map(|time| format!(" for {time}"));
     let waiters = (seen.waiters > 0).then(|| format!("; {}", wait(seen.waiters)));
-    let advice = seen.is_rebuilt.then(|| {
-        format!(
-            "; its key was evicted or deleted, and has been rebuilt, so if the holder is dead: \
-             fencelock release --force {name:?}"
-        )
-    });
+    // A complete command would need the URL, and the name quoted for the reader's shell.
+    let advice = seen.is_rebuilt.then_some(
+        "; its key was evicted or deleted, and has been rebuilt; if the holder is dead, free the \
+         lock by `fencelock release`",
+    );
     format!(
         "another client holds the lock {name:?}: held by {}{}{}{}",
         holder_summary(&seen.holders),
