@@ -1,7 +1,8 @@
 //! Renewals that must come in time despite a fault. On real servers, a stall could take that time.
 
 use fencelock_sim::passwords::ROTATION;
-use fencelock_sim::{Feature, Rule};
+use fencelock_sim::rng::Rng;
+use fencelock_sim::{Feature, Plan, Rule};
 
 use crate::directed::{assert_no_rule_is_broken, plans};
 use crate::planted::{Bug, assert_finds};
@@ -58,11 +59,26 @@ fn finds_a_writer_that_is_not_renewed_while_its_slot_moves() {
     assert_finds(Bug::Script("extend_key", "return 1", refusal), Rule::LeaseIsKept, plans);
 }
 
+/// Aims each move at the slot of `alpha`. A move chooses a shard, one of six locks, and then whether it
+/// takes a channel's slot instead.
+fn with_moves_of_alpha(mut plan: Plan) -> Plan {
+    let hits_alpha = |mut rng: Rng| {
+        rng.bits();
+        rng.index(6) == 0 && !rng.one_in(4)
+    };
+    for fault in &mut plan.faults {
+        while !hits_alpha(fault.rng()) {
+            fault.seed += 1;
+        }
+    }
+    plan
+}
+
 #[test]
 fn finds_an_exclusive_set_that_is_not_renewed_while_its_slot_moves() {
     let refusal = "return KEYS[1] == 'box{alpha}' and redis.error_reply('TRYAGAIN') or 1";
     // With a recovery pause, some holds outlast their TTL.
     let features = [Feature::Sets, Feature::Readers, Feature::RecoveryPause];
-    let plans = plans("cluster", &features, SLOW_MOVES);
+    let plans = plans("cluster", &features, &[("move-slot", 6)]).map(with_moves_of_alpha);
     assert_finds(Bug::Script("extend_key", "return 1", refusal), Rule::LeaseIsKept, plans);
 }
