@@ -21,9 +21,9 @@ class SafetyTest {
       var service = new ApplicationContextRunner().withUserConfiguration(StarterTest.Service.class).withPropertyValues(
           "spring.data.redis.host=" + Redis.HOST, "spring.data.redis.port=" + redis.port,
           "fencelock.shutdown-grace=0s");
-      service.run(context -> assertThat(context).getFailure().hasStackTraceContaining("allkeys-lru"));
-      var lazy = service.withPropertyValues("fencelock.lazy=true");
-      lazy.run(context -> {
+      service.withPropertyValues("fencelock.lazy=false")
+          .run(context -> assertThat(context).getFailure().hasStackTraceContaining("allkeys-lru"));
+      service.run(context -> {
         assertThatThrownBy(() -> context.getBean(Client.class).lock("a").acquire())
             .isInstanceOf(UnsupportedException.class);
         assertThatThrownBy(context.getBean(Client.class).lock("a").reentrant()::tryLock)
@@ -34,7 +34,7 @@ class SafetyTest {
       });
       service.withPropertyValues("fencelock.danger-accept-unsafe-server=true")
           .run(context -> context.getBean(Client.class).lock("a").acquire().close());
-      lazy.withPropertyValues("fencelock.recovery-pause=2s").run(context ->
+      service.withPropertyValues("fencelock.recovery-pause=2s").run(context ->
           assertThatThrownBy(() -> context.getBean(Client.class).lock("a").ttl(Duration.ofSeconds(3)).acquire())
               .hasMessageContaining("recovery_pause is 2s"));
     }
