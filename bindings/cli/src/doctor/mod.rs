@@ -137,10 +137,9 @@ impl Doctor {
                     });
                     findings.extend(check_clock(&info));
                     if is_postgres {
-                        let conditions = ConditionWatcher::thorough().settle(&client);
-                        findings.extend(postgres::check_conditions(&conditions));
-                        findings
-                            .extend(conditions.describe_unlisted().map(|what| warning(what, "")));
+                        let found = ConditionWatcher::thorough().settle(&client);
+                        findings.extend(postgres::check_conditions(&found));
+                        findings.extend(found.describe_unlisted().map(|what| warning(what, "")));
                     }
                     // A Role with `resourceNames` doesn't let the account read the probe's lock.
                     has_store =

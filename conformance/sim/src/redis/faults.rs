@@ -98,12 +98,8 @@ impl Redis {
             }
             "move-address" => {
                 self.move_address(until);
-                Disturbance {
-                    loses_data: true,
-                    breaks_exclusion: true,
-                    undoes_writes: true,
-                    ..lasting
-                }
+                let lossy = Disturbance { loses_data: true, undoes_writes: true, ..lasting };
+                Disturbance { breaks_exclusion: true, ..lossy }
             }
             "fail-back" => self.fail_back(io, shard, lasting),
             "flush" => self.flush(io, node),
@@ -126,12 +122,7 @@ impl Redis {
             "clock-forward" => self.step_clock(now, length, Duration::ZERO),
             // Only the watermark then keeps the fences from falling.
             "clock-jumps" => self.step_clock(now, RECORD_LIFE, RECORD_LIFE + length),
-            "cut-replica" => {
-                self.shards[shard].cut_until = self.shards[shard].cut_until.max(until);
-                let outage =
-                    if self.settings.has_min_replicas { lasting.outage } else { Duration::ZERO };
-                Disturbance { outage, reorders: self.settings.has_min_replicas, ..lasting }
-            }
+            "cut-replica" => self.cut_replica(shard, until, lasting),
             "move-slot" => return self.move_slot(io, length, &mut rng),
             _ => {
                 self.fail_over(io, shard, fault);
@@ -140,6 +131,13 @@ impl Redis {
         };
         let disturbance = self.apply_pause(io, (fault.name, shard), listeners, disturbance);
         self.record_disturbance(io, fault, disturbance);
+    }
+
+    /// Stops a shard's replication, which only clients with `min_replicas` notice.
+    fn cut_replica(&mut self, shard: usize, until: Duration, lasting: Disturbance) -> Disturbance {
+        self.shards[shard].cut_until = self.shards[shard].cut_until.max(until);
+        let outage = if self.settings.has_min_replicas { lasting.outage } else { Duration::ZERO };
+        Disturbance { outage, reorders: self.settings.has_min_replicas, ..lasting }
     }
 
     /// Records a fault's disturbance, and whether fences may fall after this fault and earlier ones.

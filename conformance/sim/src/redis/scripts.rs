@@ -118,6 +118,17 @@ impl Redis {
         }
     }
 
+    /// Returns the hash of a call's script, if the server has it. `EVAL` adds it to the cache.
+    fn find_script(&mut self, node: NodeId, words: &[&[u8]]) -> Option<String> {
+        let known = &mut self.servers[node].scripts;
+        if words[0] == b"EVAL" {
+            let hash = load(words[1]);
+            known.insert(hash.clone());
+            return Some(hash);
+        }
+        Some(String::from_utf8_lossy(words[1]).into_owned()).filter(|hash| known.contains(hash))
+    }
+
     /// Executes `EVAL` or `EVALSHA` on a server.
     pub(super) fn run_script(
         &mut self,
@@ -126,17 +137,9 @@ impl Redis {
         node: NodeId,
         words: &[&[u8]],
     ) -> Reply {
-        let known = &mut self.servers[node].scripts;
-        let hash = if words[0] == b"EVAL" {
-            let hash = load(words[1]);
-            known.insert(hash.clone());
-            hash
-        } else {
-            String::from_utf8_lossy(words[1]).into_owned()
-        };
-        if !known.contains(&hash) {
+        let Some(hash) = self.find_script(node, words) else {
             return Reply::error("NOSCRIPT No matching script. Please use EVAL.");
-        }
+        };
         let (keys, arguments) = words[3..].split_at(number(words[2]));
         let (hash, now) = (with_defect(hash, io.defect), io.now);
         if keys.contains(&ELECTION.as_bytes()) {
@@ -180,11 +183,7 @@ impl Redis {
         if !published.is_empty() {
             self.note_fixed_hand_overs(io, &name, keys, arguments);
         }
-        match &*name {
-            "release_set" | "release_shared_set" => io.tally.count("set: a part was released"),
-            "expire_set" => io.tally.count("set: a part was changed by its tokens"),
-            _ => {}
-        }
+        count_set_parts(io, &name);
         self.publish(io, node, published);
         let reply = Reply::from(reply);
         if &*name == "pause" {
@@ -210,6 +209,15 @@ impl Redis {
             return Reply::error("ERR upstream failure");
         }
         reply
+    }
+}
+
+/// Counts the scripts that act on a part of a set, so that tests can tell that they have run.
+fn count_set_parts(io: &mut Io, script: &str) {
+    match script {
+        "release_set" | "release_shared_set" => io.tally.count("set: a part was released"),
+        "expire_set" => io.tally.count("set: a part was changed by its tokens"),
+        _ => {}
     }
 }
 

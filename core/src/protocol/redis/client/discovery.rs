@@ -460,17 +460,7 @@ impl RunningQuery {
                 Ok(send_words(Awaiting::Info, &["INFO", "server"]))
             }
             Awaiting::Hello | Awaiting::Info => self.handle_kind(&reply, config),
-            Awaiting::Masters => {
-                if let Reply::Error(error) = &reply {
-                    return Err(errors::from_sentinel(&sentinel::Name(&self.host), error));
-                }
-                let primary = sentinel::choose_group(sentinel::read_groups(&reply), group)?;
-                // During a fail-over, only this command returns the new primary.
-                let mut which = Command::new("SENTINEL");
-                which.arg("GET-MASTER-ADDR-BY-NAME").arg(&primary.group);
-                self.primary = Some(primary);
-                Ok(NextStep::Send(Awaiting::Address, which))
-            }
+            Awaiting::Masters => self.handle_groups(&reply, group),
             Awaiting::Address => self.handle_address(&reply, config),
             Awaiting::Subscription(at) => {
                 if let Some(channel) = FAIL_OVER_CHANNELS.get(at + 1) {
@@ -505,6 +495,19 @@ impl RunningQuery {
             }
             Awaiting::Slots => self.handle_slots(reply, config),
         }
+    }
+
+    /// Handles the reply to `SENTINEL MASTERS`.
+    fn handle_groups(&mut self, reply: &Reply, group: Option<&str>) -> Result<NextStep> {
+        if let Reply::Error(error) = reply {
+            return Err(errors::from_sentinel(&sentinel::Name(&self.host), error));
+        }
+        let primary = sentinel::choose_group(sentinel::read_groups(reply), group)?;
+        // During a fail-over, only this command returns the new primary.
+        let mut which = Command::new("SENTINEL");
+        which.arg("GET-MASTER-ADDR-BY-NAME").arg(&primary.group);
+        self.primary = Some(primary);
+        Ok(NextStep::Send(Awaiting::Address, which))
     }
 
     /// Handles the reply to `CLUSTER SLOTS`.
