@@ -131,7 +131,7 @@ def test_readme_script_reports_a_taken_lock(redis_url: str) -> None:
     (script,) = (one.code for one in examples_of("README.md") if "DistributedLock" in one.code)
     code = replace_once(script, f'"{LOCAL_REDIS}"', f'"{redis_url}", blocking_timeout=0')
     with fencelock.connect(redis_url) as client, client.lock("invoice-17", ttl=300):
-        assert run([*PYTHON, "-c", code]) == "the lock was still taken after 8 s\n"
+        assert run([*PYTHON, "-c", code]) == "the lock was still taken after 12 s\n"
 
 
 def test_go_project_uses_the_clone_without_a_download(redis_url: str, tmp_path: Path) -> None:
