@@ -137,7 +137,7 @@ fn barging(_: &str, text: &str) -> String {
 }
 
 fn lock_not_rebuilt(_: &str, text: &str) -> String {
-    replace(text, "if holder and left > 0 then", "if false then")
+    replace(text, "if holder and left > 0 and", "if false and")
 }
 
 fn sharers_evictable(_: &str, text: &str) -> String {
