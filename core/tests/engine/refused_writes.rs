@@ -11,11 +11,12 @@ use crate::common::{FAILING_WAIT, LONG_TTL, Stage, await_return, closed_address,
 use crate::either::{Kind, on_both_clients};
 use crate::recovery_pause::{await_restored, take};
 
-/// A server that refuses writes after each restart, until the test allows them.
-fn without_its_replica() -> Stage {
+/// A server that refuses writes after each restart, until the test allows them. `None` for Redis 6.2,
+/// whose scripts ignore that setting.
+fn without_its_replica() -> Option<Stage> {
     let stage = Stage { server: TestServer::start_with(&["--min-replicas-to-write", "1"]) };
     allow_writes(&stage);
-    stage
+    (!stage.server.is_redis_6()).then_some(stage)
 }
 
 fn allow_writes(stage: &Stage) {
@@ -24,7 +25,7 @@ fn allow_writes(stage: &Stage) {
 
 on_both_clients!(each_call_fails_with_the_reason_of_a_restarted_server);
 fn each_call_fails_with_the_reason_of_a_restarted_server(kind: Kind) {
-    let stage = without_its_replica();
+    let Some(stage) = without_its_replica() else { return };
     stage.server.restart();
     let url = stage.url();
     await_return(move || {
@@ -42,7 +43,7 @@ fn each_call_fails_with_the_reason_of_a_restarted_server(kind: Kind) {
 
 #[test]
 fn a_lease_is_restored_once_the_server_accepts_writes() {
-    let stage = without_its_replica();
+    let Some(stage) = without_its_replica() else { return };
     let client = Client::connect_with(&stage.url(), patient()).unwrap();
     let lease = take(client.lock("a"));
     stage.server.restart();
@@ -65,6 +66,10 @@ fn connect_accepts_a_full_or_read_only_server() {
     for (command, code) in causes {
         for query in ["", "?recovery_pause=1s"] {
             let stage = Stage::new();
+            // The scripts of Redis 6.2 write without the required replicas.
+            if code == "NOREPLICAS" && stage.server.is_redis_6() {
+                continue;
+            }
             stage.query::<()>(command);
             let client = Client::connect_with(&(stage.url() + query), patient()).unwrap();
             assert!(client.inspect("a").unwrap().holder.is_none());

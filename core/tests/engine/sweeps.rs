@@ -59,6 +59,10 @@ mod ci {
         ] {
             let stage = Stage { server: TestServer::start_with_clock() };
             set_policy(&stage.server, policy);
+            // The server's histogram for each command would take up the room that the sweep makes.
+            if !stage.server.is_redis_6() {
+                configure(&stage.server, "latency-tracking", "no");
+            }
             acl::grant(&stage, "app", &acl::rules(&stage));
             let empty_bytes = used_memory(&stage.server);
             abandon(&stage.url().replace("//", &format!("//{login}")), MANY);
