@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, closing
+from functools import partial
 from typing import Any
 
 import pytest
@@ -11,6 +12,7 @@ import pytest
 import fencelock
 import fencelock.aio
 from conftest import HANG_LIMIT, Program, Run, eventually
+from fencelock._scopes import _own_waits
 
 
 @asynccontextmanager
@@ -102,6 +104,61 @@ def test_a_blocking_wait_passes_a_task_whose_loop_runs_in_another_thread(
         moved = pool.submit(loop.run_until_complete, release_for_both())
         client.lock(name).acquire(timeout=HANG_LIMIT).release()
         moved.result()
+
+
+WAITS: dict[str, Callable[[fencelock.Client], object]] = {
+    "acquire": lambda client: client.lock("a").acquire(),
+    "until_commit off": lambda client: client.lock("a", until_commit=False).__enter__(),
+    "set": lambda client: client.lock_all(["free", "a"]).acquire(),
+    "once": lambda client: client.once("job", "1", lambda: None),
+    "campaign": lambda client: client.election("a").campaign(),
+    "DistributedLock": lambda client: fencelock.DistributedLock(
+        "a", client=client, blocking_timeout=None
+    ).acquire(),
+}
+
+
+@pytest.mark.file
+@pytest.mark.parametrize("holder", ["task", "thread"])
+@pytest.mark.parametrize("wait", WAITS)
+def test_a_blocking_wait_in_a_loop_ends_behind_its_own_process(
+    client: fencelock.Client, url: str, monkeypatch: pytest.MonkeyPatch, wait: str, holder: str
+) -> None:
+    monkeypatch.setattr(_own_waits, "BLOCKED_LOOP_LIMIT", 0.05)
+    name = "job@1" if wait == "once" else "a"
+
+    async def main() -> None:
+        async with await fencelock.aio.connect(url) as locks:
+            in_thread = partial(asyncio.to_thread, client.lock(name).acquire)
+            lease = await (locks.lock(name).acquire if holder == "task" else in_thread)()
+            with pytest.raises(fencelock.AcquireTimeoutError, match="has blocked an event loop"):
+                WAITS[wait](client)
+            if (released := lease.release()) is not None:
+                await released
+
+    asyncio.run(main())
+
+
+@pytest.mark.file
+def test_a_blocking_wait_in_a_loop_has_a_limit_only_behind_its_own_process(
+    client: fencelock.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(_own_waits, "BLOCKED_LOOP_LIMIT", 0.05)
+
+    async def wait() -> None:
+        client.lock("a").acquire().release()
+
+    # A detached lease belongs to no process.
+    client.lock("a", ttl=3).acquire().detach(600)
+    with ThreadPoolExecutor(1) as pool:
+        first = pool.submit(client.lock_all(["free", "a"]).acquire)
+        eventually(lambda: client.inspect("a").waiters)
+        with pytest.raises(fencelock.AcquireTimeoutError, match="has blocked an event loop"):
+            asyncio.run(wait())
+        client.force_release("a")
+        first.result().release()
+        client.lock("a", ttl=0.5).acquire().detach()
+        asyncio.run(wait())
 
 
 STOPPED_LOOP = """

@@ -15,14 +15,16 @@ from typing import TYPE_CHECKING, Any
 from fencelock import _native
 from fencelock._api import _streams
 from fencelock._process import _events, _greenlets
-from fencelock._scopes import _suspended
-from fencelock._scopes._own_waits import explain_own_wait, has_acquired
+from fencelock._process._leases import is_in_use_here, thread_tables
+from fencelock._scopes import _own_waits, _suspended
+from fencelock._scopes._own_waits import explain_blocked_loop, explain_own_wait, has_acquired
 from fencelock._scopes._tracking import (
     CallerId,
     begin_scope,
     check_holder_not_blocked,
     check_not_nested,
     deadlock_error,
+    is_in_event_loop,
     this_thread,
 )
 from fencelock._transactions import _kept
@@ -57,7 +59,20 @@ def is_needed(lock: LockBase[Any], limit: float | None) -> object:
         )
         # A task of this thread waits for a lock, and this call would block its event loop.
         or (thread.task_waits and not lock._client._is_async)
+        # This call would block an event loop, and another thread, or a set's other locks, may be
+        # in its way.
+        or (
+            (len(thread_tables) > 1 or lock._others)
+            and limit is None
+            and not lock._client._is_async
+            and is_in_event_loop()
+            and _is_in_use(lock)
+        )
     )
+
+
+def _is_in_use(lock: LockBase[Any]) -> bool:
+    return is_in_use_here({one._key for one in (lock, *lock._others)})
 
 
 def take(lock: Lock, limit: float | None, caller_id: CallerId | None) -> Lease:
@@ -111,6 +126,10 @@ def _take_new(lock: Lock, limit: float | None, caller_id: CallerId | None) -> Le
             return lock._wrap_lease(hub.run(lock._native.begin_acquire, limit), caller_id)
         finally:
             hub.waits.remove(entry)
+    if limit is None and is_in_event_loop() and _is_in_use(lock):
+        # The lease may be that of a task, even if a thread has acquired it.
+        with explain_blocked_loop():
+            return lock._wait(_own_waits.BLOCKED_LOOP_LIMIT, caller_id)
     if may_block_holder and has_acquired(key):
         with explain_own_wait(key):
             return lock._wait(limit, caller_id)

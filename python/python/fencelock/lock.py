@@ -70,7 +70,8 @@ class Lock(LockBase[Lease]):
             timeout: The longest wait in seconds, also through outages; 0 makes one attempt. By
                 default, only an outage of the server ends the wait, after 30 s. Inside a database
                 transaction, or while a transaction of this process keeps the lock, the default is
-                20 s. A recovery pause of Redis can add up to 1.2 s, once.
+                20 s. So it is in an event loop, if this process holds the lock or waits for it. A
+                recovery pause of Redis can add up to 1.2 s, once.
             refused: Unsupported arguments of redis-py's `acquire`. The error says what to write
                 instead.
 

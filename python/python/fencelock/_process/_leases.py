@@ -28,7 +28,7 @@ Only a signal handler can begin an acquire while its thread is blocked in anothe
 PRUNE_AT: Final = 64
 """How many locks a thread lists before those without leases are first removed."""
 
-_threads: set[ref[ThreadLeases]] = set()
+thread_tables: set[ref[ThreadLeases]] = set()
 """Each thread's part of the table. A `WeakSet` can't be copied atomically."""
 
 
@@ -99,7 +99,7 @@ class ThreadLeases:
         self.task_waits = SuspendedWaits()
         self.wait: BlockingWait | None = None
         self._prune_at = PRUNE_AT
-        _threads.add(ref(self, _threads.discard))
+        thread_tables.add(ref(self, thread_tables.discard))
 
     def add(self, lease: LeaseBase) -> None:
         """Lists a lease until it is collected. Only this object's thread may call this."""
@@ -144,11 +144,27 @@ class ThreadLeases:
         return held
 
 
+def is_in_use_here(keys: set[LockKey]) -> bool:
+    """Whether a thread or task of this process holds one of these locks, or waits for one."""
+    for weak in thread_tables.copy():
+        if (thread := weak()) is None:
+            continue
+        # A wait becomes a lease, so look for the waits first.
+        if (wait := thread.wait) and any(one._key in keys for one in (wait[0], *wait[0]._others)):
+            return True
+        if thread.task_waits and any(key in keys for key, _ in thread.task_waits.copy()):
+            return True
+        for key in keys:
+            if key in thread.by_lock and thread.find_held(key):
+                return True
+    return False
+
+
 def find_all_held() -> set[LeaseBase]:
     """Returns the held leases of all threads, also of those that have ended."""
     return {
         lease
-        for weak in _threads.copy()
+        for weak in thread_tables.copy()
         if (thread := weak()) is not None
         for key in thread.by_lock.copy()
         for lease in thread.find_held(key)

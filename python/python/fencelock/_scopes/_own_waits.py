@@ -22,6 +22,9 @@ if TYPE_CHECKING:
 WARN_AFTER: Final = 2.0
 """How many seconds a thread waits for its own lock before a warning is logged."""
 
+BLOCKED_LOOP_LIMIT: Final = 20.0
+"""The default timeout, in seconds, of a wait that blocks an event loop behind its own process."""
+
 
 def has_acquired(key: LockKey) -> bool:
     """Whether the calling thread has acquired a lease of this lock that is still held."""
@@ -48,6 +51,20 @@ def refuse_behind_interrupted() -> None:
             lock._key,
             has_timeout=limit is not None,
         )
+
+
+@contextmanager
+def explain_blocked_loop() -> Iterator[None]:
+    """Adds advice to the timeout of a wait that has blocked an event loop."""
+    try:
+        yield
+    except AcquireTimeoutError as error:
+        error.args = (
+            f"{error}; this process holds the lock or waits for it, and the wait has blocked an "
+            "event loop that may have to release it; use `fencelock.aio` in `async def`, or give a "
+            "timeout",
+        )
+        raise
 
 
 @contextmanager

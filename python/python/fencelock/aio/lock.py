@@ -169,6 +169,7 @@ class Lock(LockBase[Lease]):
         thread = this_thread.leases
         waits = thread.waits_of(_get_running_loop())
         entry = waits.add(self)
+        others = [waits.add(one) for one in self._others] if self._others else ()
         try:
             # A secondary thread's wait without a timeout could keep the program from exiting.
             if limit is None and thread.is_secondary:
@@ -177,6 +178,8 @@ class Lock(LockBase[Lease]):
                 native = await run_operation(self._native.begin_acquire, limit)
         finally:
             waits.remove(entry)
+            for other in others:
+                waits.remove(other)
         return self._wrap_lease(native, caller_id)
 
     async def try_acquire(self, within: Duration | None = None) -> Lease | None:
