@@ -1,7 +1,7 @@
 """Counts second holders after faults, and times how soon a free lock is granted again.
 
 .venv/bin/python bench/second_holders.py takes several minutes, and prints Markdown tables. It uses
-the package of FENCELOCK_BENCH_PYTHON or .venv. docs/reference/guarantees.md has the method.
+the package of FENCELOCK_BENCH_PYTHON or .venv. bench/results/other.md has the method.
 The silent host needs network namespaces: root or user namespaces, and ip, unshare and nsenter.
 
 Each library has two processes, the holder and the rival. Each process has a client for each trial,

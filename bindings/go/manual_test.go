@@ -1,6 +1,6 @@
 package fencelock_test
 
-// These tests are the examples that docs/reference/calls-by-language.md links to.
+// These tests are the examples that docs/languages/go.md links to.
 
 import (
 	"context"

@@ -2,6 +2,7 @@
 
 An example is a fenced block that is not indented. A comment on the line before it, such as
 `<!-- postgres/job.py -->`, marks it with a name, by which a test claims it (test_pages.py).
+An example that a page only links to is a file of `LINKED`, and is named by its path there.
 
 `pages.py PAGE LANGUAGE` prints a page's first example in that language.
 """
@@ -17,11 +18,23 @@ BLOCK = re.compile(
     r"^(?:<!-- (?P<name>[^\n]+) -->\n)?```(?P<language>\w*)[^\n]*\n(?P<code>.*?)^```$",
     re.MULTILINE | re.DOTALL,
 )
+FOLDER = ROOT / "docs/examples"
+# Files in that folder. Its other files are whole projects, or their tests name them directly.
+LINKED = [
+    "every/*.*",
+    "passing/*.py",
+    "recipes/*.py",
+    "reentrant.py",
+    "stopping.mts",
+    "stopping_aio.py",
+    "zookeeper/*.*",
+]
+LANGUAGES = {".java": "java", ".mts": "ts", ".py": "python"}
 
 
 @dataclass(frozen=True)
 class Example:
-    # The page's path in the repository.
+    # The path of the page, or of the example's own file, in the repository.
     page: str
     # The line of the page on which the code begins.
     line: int
@@ -41,11 +54,21 @@ def examples_of(page: str) -> list[Example]:
     ]
 
 
+def example_in(file: Path, name: str | None = None) -> Example:
+    """The example that is a whole file."""
+    code = file.read_text(encoding="utf-8")
+    return Example(file.relative_to(ROOT).as_posix(), 1, LANGUAGES[file.suffix], name, code)
+
+
 @cache
 def all_examples() -> list[Example]:
-    """The examples of the pages at the top and in docs/."""
+    """The examples of the pages at the top and in docs/, and the files of `LINKED`."""
     pages = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/*/*.md")])
-    return [one for page in pages for one in examples_of(page.relative_to(ROOT).as_posix())]
+    files = sorted(file for pattern in LINKED for file in FOLDER.glob(pattern))
+    return [
+        *(one for page in pages for one in examples_of(page.relative_to(ROOT).as_posix())),
+        *(example_in(file, file.relative_to(FOLDER).as_posix()) for file in files),
+    ]
 
 
 def marked(prefix: str = "") -> dict[str, str]:

@@ -39,14 +39,10 @@ MODULES = [
 COMPARED_ONLY = {
     # KotlinTest.kt runs it.
     "bindings/jvm/examples/kotlin/Invoice.kt",
-    # Parts of an application in Spring or Rails, which can't run alone.
+    # Part of an application in Spring, which can't run alone.
     "bindings/jvm/examples/spring/Invoices.java",
-    "bindings/jvm/examples/spring/Scheduling.java",
-    "bindings/ruby/examples/report_job.rb",
-    # test_rails_examples.rb runs them.
+    # test_rails_examples.rb runs it.
     "bindings/ruby/examples/rails_checkout.rb",
-    "bindings/ruby/examples/rails_cleanup_job.rb",
-    "bindings/ruby/examples/rails_test.rb",
 }
 FILES = {
     **{name: name for name in marked() if name.startswith("bindings/")},

@@ -1,4 +1,4 @@
-"""The job of docs/guides/passing.md in a real Celery worker, with retries, kills and delays."""
+"""The job of docs/examples/passing in a real Celery worker, with retries, kills and delays."""
 
 import signal
 import sys

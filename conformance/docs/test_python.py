@@ -9,29 +9,21 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from pages import ROOT, Example, all_examples
+from pages import FOLDER, Example, all_examples, example_in
 from programs import PYTHON, run, server, with_single_attempts
 
 EXAMPLES = [one for one in all_examples() if one.language == "python" and not one.name]
-POTTERY = "docs/examples/beside_pottery.py"
-EXAMPLES.append(Example(POTTERY, 1, "python", None, (ROOT / POTTERY).read_text()))
+EXAMPLES += [example_in(FOLDER / name) for name in ("beside_pottery.py", "sqlalchemy_fixture.py")]
 # URLs in the examples, by the fixture whose private server replaces them.
 URLS = {
     "redis_url": re.compile(r'redis://localhost:6379/0(?=")'),
     "zookeeper_url": re.compile(r'zookeeper://[^"\s]+(?=")'),
-    "sentinel_url": re.compile(r'redis://sentinel1:[^"\s]+(?=")'),
 }
 
 
 @pytest.fixture(scope="module")
 def zookeeper_url() -> Iterator[str]:
     with server("zookeeper") as url:
-        yield url
-
-
-@pytest.fixture
-def sentinel_url() -> Iterator[str]:
-    with server("sentinel") as url:
         yield url
 
 

@@ -75,11 +75,6 @@ def test_python_recipes_pass_strict_mypy(tmp_path: Path) -> None:
     build([*mypy, "."], tmp_path)
 
 
-def test_each_recipe_names_its_file() -> None:
-    for name, code in marked("recipes/").items():
-        assert name in code.splitlines()[0]
-
-
 CACHED = ("cached", "price", "@compute")
 WAITERS = 1000
 also_in_asyncio = pytest.mark.parametrize("stage", ["python", "asyncio", "node"], indirect=True)

@@ -1,4 +1,4 @@
-"""Runs the statement and the Rust program of the guide "Several locks".
+"""Runs the statement and the Rust program for several locks of docs/guides/lock-kinds.md.
 
 The examples in the other languages run with the rest of their language's.
 """
@@ -12,10 +12,9 @@ import psycopg
 import pytest
 import redis
 from pages import marked
-from private_server import ROOT
 from programs import HANG_LIMIT, PYTHON, run, rust_program
 
-CLAIMED = {"several/check.sql", "several/checkout.rs"}
+CLAIMED = {"several/check.sql"}
 
 # Takes three locks, and makes a sale under them for each line of its input.
 SELLER = """
@@ -70,7 +69,6 @@ def test_statement_refuses_a_frozen_holder_that_has_lost_its_second_lock(postgre
 # The examples in Rust need a build of their own. Lint compiles them.
 @pytest.mark.long
 def test_rust_checkout_sells_each_item_of_its_cart(redis_url: str) -> None:
-    assert marked()["several/checkout.rs"] == (ROOT / "docs/examples/checkout.rs").read_text()
     run([rust_program("checkout")], env={"FENCELOCK_URL": redis_url})
     with redis.Redis.from_url(redis_url) as data:
         assert data.mget("stock:item-2", "stock:item-7", "item-2") == [b"-1", b"-2", None]

@@ -1,6 +1,6 @@
 """`write_examples.py FOLDER` writes the manual's Python examples as modules, for mypy.
 
-Each page becomes a package, and each example keeps the line numbers that it has on its page.
+Each page or linked file becomes a package, and each example keeps its line numbers.
 """
 
 import re
@@ -8,9 +8,9 @@ import shutil
 import sys
 from pathlib import Path
 
-from pages import Example, all_examples
+from pages import FOLDER, Example, all_examples, example_in
 
-# Other pages import these examples by their file names.
+# The recipes import these examples by their file names.
 TOP_LEVEL = {"recipes/clients.py", "recipes/clients_aio.py"}
 # The names that a fragment takes from the program around it.
 CONTEXTS = {
@@ -36,7 +36,7 @@ def path_of(example: Example) -> Path:
 
 def main(folder: Path) -> None:
     shutil.rmtree(folder, ignore_errors=True)
-    for example in all_examples():
+    for example in [*all_examples(), example_in(FOLDER / "sqlalchemy_fixture.py")]:
         if example.language != "python":
             continue
         file = folder / path_of(example)

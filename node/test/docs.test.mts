@@ -43,9 +43,12 @@ function writeManualExamples(): Example[] {
             found.push(writeExample(file, text, block.index, block[1] as string, block[2] as string));
         }
     }
-    const linked = "docs/examples/beside_redlock.mjs";
-    const code = readFileSync(join(ROOT, linked), "utf8");
-    return [...found, writeExample(linked, code, 0, "js", code)];
+    for (const name of ["beside_redlock.mjs", "checkout.mts", "metrics.mts"]) {
+        const file = `docs/examples/${name}`;
+        const code = readFileSync(join(ROOT, file), "utf8");
+        found.push(writeExample(file, code, 0, name.slice(-2), code));
+    }
+    return found;
 }
 
 /** Writes each `@example` of the doc comments. Its `// prints:` comments, in order, are its expected output. */

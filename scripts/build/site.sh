@@ -17,13 +17,6 @@ rm -rf "$book"
 mkdir -p "$pages"
 xargs --delimiter='\n' cp --parents --target-directory="$pages" <<<"$files"
 sed 's|](|](docs/|; s|](docs/\.\./|](|' docs/SUMMARY.md >"$pages/SUMMARY.md"
-# A recipe's page only links to its file for Node. Show the file below that link, or the Node tab would have no code.
-for recipe in docs/examples/recipes/*.mts; do
-    link="^Copy .*/${recipe##*/})"
-    page="$(grep -l "$link" "$pages"/docs/recipes/*.md)" || fail "no page in docs/recipes says to copy $recipe"
-    { printf '\n```ts\n' && cat "$recipe" && echo '```'; } >"$book/recipe.md"
-    sed -i "\\|$link|r $book/recipe.md" "$page"
-done
 # The README links by the repository's address, once that is set.
 address="$(sed -n 's/^repository = "\(.*\)"/\1/p' core/Cargo.toml)"
 sed -i -E "s,\]\($address/(blob|raw)/main/,](,g" "$pages/README.md"

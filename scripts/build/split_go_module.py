@@ -13,7 +13,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-# The compiler's memory grows with the lines of a part: docs/start/install.md has the measurement.
+# The compiler's memory grows with the lines of a part: bench/results/other.md has the measurement.
 LINES_PER_PART = 70_000
 
 METHOD = re.compile(r"^func \(m \*Module\) (\w+)\(.*\{\n(?:.*\n)*?\}\n", re.MULTILINE)

@@ -1,7 +1,8 @@
 """Checks the links of all Markdown files, and that `make docs` can build a site from them.
 
 A link must lead to a file of the repository, and to a heading that the file has. The site has
-only the pages of docs/SUMMARY.md and the files that they link to, and no folders.
+only the pages of docs/SUMMARY.md and the files that they link to, and no folders. The manual must
+also stay within its budget of pages and words.
 
 `links.py --site` prints the files of the site instead.
 """
@@ -22,6 +23,8 @@ from urllib.parse import unquote, urlsplit
 ROOT = Path(__file__).resolve().parents[2]
 ADDRESS = tomllib.loads((ROOT / "core/Cargo.toml").read_text())["package"].get("repository")
 SUMMARY = "docs/SUMMARY.md"
+MAX_PAGES = 55
+MAX_WORDS = 45_000
 # Until the repository's address is set, Go's import path is one that a stranger could claim.
 UNOWNED_ADDRESS = re.compile(r"(?://|\bgo (?:get|install) )github\.com/fencelock\b")
 BLOCK = re.compile(r"^( *)```.*?^\1```|<!--.*?-->", re.MULTILINE | re.DOTALL)
@@ -101,12 +104,21 @@ def find_errors(pages: dict[str, str], files: set[str]) -> Iterator[str]:
                 yield f"{link}: the site has no folders; link to a file"
 
 
+def find_excess(pages: dict[str, str]) -> Iterator[str]:
+    """Reports a manual that has more pages or words than its budget. Words count as in `wc -w`."""
+    manual = [text for page, text in pages.items() if page.startswith("docs/")]
+    words = sum(len(text.split()) for text in manual)
+    for count, limit, unit in [(len(manual), MAX_PAGES, "pages"), (words, MAX_WORDS, "words")]:
+        if count > limit:
+            yield f"docs/ has {count} {unit}, but may have {limit}; see CONTRIBUTING.md"
+
+
 def main() -> int:
     command = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
     listed = subprocess.check_output(command, cwd=ROOT, text=True).split("\0")
     files = {file for file in listed if (ROOT / file).is_file()}
     pages = {file: (ROOT / file).read_text() for file in sorted(files) if file.endswith(".md")}
-    if found := list(find_errors(pages, files)):
+    if found := [*find_errors(pages, files), *find_excess(pages)]:
         print(*found, sep="\n", file=sys.stderr)
         return 1
     if sys.argv[1:] == ["--site"]:

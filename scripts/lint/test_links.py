@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import links
 import pytest
-from links import SUMMARY, find_errors
+from links import MAX_PAGES, MAX_WORDS, SUMMARY, find_errors, find_excess
 
 OTHER = "# `try_acquire` & [more](a.md)\n## Twice\n## Twice\n```sh\n# comment\n```\n"
 
@@ -71,3 +71,12 @@ def test_link_by_our_own_address_is_checked(monkeypatch: pytest.MonkeyPatch) -> 
 
 def test_page_in_docs_must_be_in_the_summary() -> None:
     assert errors_with("", "docs/x/new.md") == [f"docs/x/new.md: this page is not in {SUMMARY}"]
+
+
+def test_the_manual_may_fill_its_budget_but_not_exceed_it() -> None:
+    full = {f"docs/{number}.md": "" for number in range(MAX_PAGES)}
+    full |= {"docs/0.md": "word " * MAX_WORDS, "README.md": "outside the manual"}
+    assert list(find_excess(full)) == []
+    pages, words = find_excess(full | {"docs/more.md": "word"})
+    assert f"{MAX_PAGES + 1} pages" in pages
+    assert f"{MAX_WORDS + 1} words" in words

@@ -110,11 +110,11 @@ from_dockerfile() (
     local context="$work/context" stage='' instruction rest words
     git clone --quiet "$url" "$context/fencelock"
     example python README.md "$context/app.py"
-    example dockerfile docs/recipes/docker.md Dockerfile
+    cp "$ROOT/docs/examples/Dockerfile" Dockerfile
     while read -r -u 3 instruction rest; do
         read -r -a words <<<"$rest"
         case "$instruction $rest" in
-            ' ' | 'COPY --from=rust:'* | 'ENV RUSTUP_HOME='*) ;;
+            ' ' | '#'* | 'COPY --from=rust:'* | 'ENV RUSTUP_HOME='*) ;;
             'FROM python:'*)
                 [[ -z "$stage" ]] || forbid_rust
                 stage="$work/stage-${words[2]:-final}"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Permits the JVM's native code in each way that docs/reference/runtimes.md names.
+# Permits the JVM's native code in each way that docs/languages/java.md names.
 set -euo pipefail
 # shellcheck source=scripts/common.sh
 source "$(dirname "$0")/../common.sh"

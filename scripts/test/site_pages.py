@@ -30,8 +30,8 @@ const open = (page) => new Promise((opened) => {
     tabs.find((tab) => tab.textContent === "Go").click();
     const stopping = await open("docs/guides/stopping.html");
     const chosen = stopping.querySelector(".languages [aria-pressed=true]").textContent;
-    const python = stopping.querySelector("code.language-python").checkVisibility();
-    document.title = `${chosen}, Python ${python ? "shown" : "hidden"}`;
+    const node = [...stopping.querySelectorAll("td")].find((cell) => cell.textContent === "Node");
+    document.title = `${chosen}, Node ${node.checkVisibility() ? "shown" : "hidden"}`;
     for (const words of SEARCHES) {
         const page = await open(`index.html?search=${encodeURIComponent(words)}`);
         const first = () => page.querySelector("#mdbook-searchresults a");
@@ -103,7 +103,7 @@ def errors_in_browser(browser: str, site: Path) -> Iterator[str]:
         command += [f"http://127.0.0.1:{server.server_port}/try"]
         shown = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
         server.shutdown()
-    if "<title>Go, Python hidden</title>" not in shown.stdout:
+    if "<title>Go, Node hidden</title>" not in shown.stdout:
         yield "the language that was chosen on one page is not shown on the next"
     for words, page in SEARCHES.items():
         if f"[{words}: {page}]" not in shown.stdout:

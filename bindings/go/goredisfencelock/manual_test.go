@@ -1,6 +1,6 @@
 package goredisfencelock_test
 
-// This test is an example that docs/reference/calls-by-language.md links to.
+// This test is an example that docs/languages/go.md links to.
 
 import (
 	"slices"

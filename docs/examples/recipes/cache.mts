@@ -1,3 +1,7 @@
+// cache.py says how this recipe works, and what can go wrong. All callers in a process share one promise per key, and its error. They
+// wait for a running `compute` without a limit, so give it its own timeout. Just after an invalidation, `cached` can
+// still return the old value, if an earlier `fill` call is still finishing.
+
 import { fenced } from "fencelock";
 import { locks, redis } from "./clients.mts";
 

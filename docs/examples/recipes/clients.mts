@@ -1,3 +1,5 @@
+// The clients of the recipes. Node runs the recipes as they are. For `tsc`, set `rewriteRelativeImportExtensions`.
+
 import { connect } from "fencelock";
 import { Redis } from "ioredis";
 

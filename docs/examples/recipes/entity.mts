@@ -1,3 +1,5 @@
+// entity.py says how this recipe works, and what can go wrong.
+
 import { fenced, type Lease } from "fencelock";
 import { locks, redis } from "./clients.mts";
 

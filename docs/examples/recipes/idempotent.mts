@@ -1,3 +1,5 @@
+// idempotent.py says how this recipe works, and what can go wrong.
+
 import { createHash } from "node:crypto";
 import { fenced } from "fencelock";
 import { locks, redis } from "./clients.mts";

@@ -1,3 +1,5 @@
+// migration.py says how this recipe works, and what can go wrong.
+
 import type { Lease } from "fencelock";
 import { locks } from "./clients.mts";
 

@@ -1,3 +1,5 @@
+// oauth.py says how this recipe works, and what can go wrong. Give `refresh` no abort signal.
+
 import { setTimeout as sleep } from "node:timers/promises";
 import { fenced } from "fencelock";
 import { locks, redis } from "./clients.mts";

@@ -1,9 +1,16 @@
-# A reentrant lock for Python's threads
+"""A lock that the holding thread can enter again.
 
-With this class, a thread can enter a lock that it already holds. The `RLock` excludes the other threads, and the lease excludes other processes.
+The `RLock` excludes the other threads, and the lease excludes other processes.
 
-<!-- reentrant.py -->
-```python
+- Create one `ReentrantLock` object per lock name, and share it among your threads. The outermost
+  `with` releases the lease.
+- A call can wait twice as long as its `timeout`, which is in seconds. It waits first for other
+  threads, and then for other processes. Either wait raises a `TimeoutError` if it times out.
+  Waiting threads don't necessarily get the lock in order of arrival.
+- Don't use this class in asyncio. All tasks in an event loop share one thread, so they could all
+  enter the lock at once.
+"""
+
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -38,8 +45,3 @@ with fencelock.connect() as client:
     invoice = ReentrantLock(client.lock("invoice-17"))
     with invoice.hold(timeout=5) as first, invoice.hold(timeout=5) as second:
         assert first is second
-```
-
-- **Create one `ReentrantLock` object per lock name, and share it among your threads.** The outermost `with` releases the lease.
-- **A call can wait twice as long as its `timeout`**, which is in seconds. It waits first for other threads, and then for other processes. Either wait raises a `TimeoutError` if it times out. Waiting threads don't necessarily get the lock in order of arrival.
-- **Don't use this class in asyncio.** All tasks in an event loop share one thread, so they could all enter the lock at once.
