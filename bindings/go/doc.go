@@ -16,4 +16,8 @@
 // [Lease.Fenced] has Redis do that check, and [Lease.FencedFile] does it for a file.
 //
 // FencedFile and locks in files need fencelock's C library. Install it, and build with cgo and -tags fencelock_native.
+//
+// The glibc in your container must then be at least as new as that on the build machine. [Client.Module] says which
+// engine a client uses. With [TLSConfig], it is always WebAssembly, and the client verifies PostgreSQL's certificate
+// even with sslmode=require.
 package fencelock

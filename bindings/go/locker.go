@@ -24,6 +24,8 @@ const checkedLeases = 64
 //
 // Its methods can't return an error, so prefer [Client.Lock] in new code. If the lease is lost, the goroutines of one
 // Locker still exclude each other, but another client may get the lock. [Locker.Lease] shows a loss.
+//
+// A sync.Cond releases the lock while it waits, but Signal and Broadcast wake only goroutines in the same process.
 type Locker struct {
 	client  *Client
 	name    string

@@ -52,6 +52,9 @@ func NewLocker(client *fencelock.Client, options ...Option) *Locker {
 //
 // Before the first job, the locker writes a short-lived key through the go-redis client, to check that it uses the
 // server and database that its options name. If not, each run fails with ErrInvalidArgument.
+//
+// Unlike with gocron-redis-lock, the lock is renewed until the job ends. Configure it with [WithLockOptions] instead of
+// redsync's options. Errors begin with gocron-redis-lock's text, but don't match that module's Err… values.
 func NewRedisLocker(from redis.UniversalClient, options ...Option) (*Locker, error) {
 	client, err := goredisfencelock.Shared(from)
 	if err != nil {

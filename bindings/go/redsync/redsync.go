@@ -5,6 +5,21 @@
 //
 // Keys and errors are redsync's, so old and new programs exclude each other. A mutex still expires unless it is
 // extended. Waiters get the lock in the order of their calls, and [Mutex.Fence] is a fencing token.
+//
+// It differs from redsync in these ways:
+//   - The drop-in refuses pools from redigo, rueidis and valkey-go. It also refuses go-redis v8 and older. Instead,
+//     build the pool from a fencelock client: redsync.New(redsync.NewPool(client)). Do the same if you use a go-redis
+//     failover client, or want to set fencelock's client options.
+//   - The drop-in refuses a client that renames keys, or has left its first database or address. The first lock checks
+//     that through your client, and fails if the client gives no answer.
+//   - If Redis is full, the error matches both redis.IsOOMError and fencelock.ErrUnavailable.
+//   - A WithDriftFactor below 0.01 is treated as 0.01. mutex.Until() returns an expiry time that is 2 ms earlier than
+//     redsync's. An Extend with a shorter expiry lowers it even if the call fails.
+//   - If you use goleak, close the go-redis client before the leak check. fencelock's connection closes 0.1 s after
+//     that client.
+//   - A failed acquire never deletes another mutex's key. Suppose that WithGenValueFunc gives mutexes A and B the same
+//     value, and A holds the lock. When B fails to get the lock, the original redsync might wrongly delete A's key. The
+//     drop-in leaves A's key alone.
 package redsync
 
 import (

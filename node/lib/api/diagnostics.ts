@@ -1,4 +1,13 @@
-/** Publishes acquires, losses and measurements on Node's diagnostics channels, and passes acquires to `fencelock/otel`. */
+/**
+ * Publishes acquires, losses and measurements on Node's diagnostics channels, and passes acquires to `fencelock/otel`.
+ *
+ * - `fencelock:acquire` is a tracing channel, whose message is an {@link AcquireMessage}.
+ * - `fencelock:loss` has a {@link LossMessage}, for leases that were acquired after you subscribed and haven't been
+ *   garbage-collected.
+ * - `fencelock:measurements` has all metrics, once a second. Messages start with the first acquire after you subscribe.
+ *
+ * Edge workers have no diagnostics channels.
+ */
 
 import { channels } from "#runtime";
 import { reasonOf } from "../base/abort.js";

@@ -4,6 +4,8 @@
  * It uses the same keys, so old and new mutexes exclude each other. A semaphore's key has a different Redis type, so an old or a new
  * semaphore gets a `WRONGTYPE` error while the other kind holds the key.
  *
+ * The module `fencelock/redlock` lists the differences that all drop-ins have.
+ *
  * @module fencelock/redis-semaphore
  */
 

@@ -2,6 +2,27 @@
  * A drop-in for the packages `redlock` 5 (the default export) and `@sesamecare-oss/redlock` (the export `Redlock`). It uses the same
  * keys, so old and new processes exclude each other. All times are in ms.
  *
+ * These differences hold for all drop-ins of this package:
+ *
+ * - If you close the Redis client or call `redlock.quit()`, all waits end, and you can no longer acquire or extend a lock.
+ *   Releasing a lock still works. An automatically renewed lock stays held until you release it.
+ * - If your tests use a mock Redis client, such as ioredis-mock or an empty object, set `FENCELOCK_URL=memory:`. The drop-ins
+ *   then keep the locks in memory. Without that setting, a drop-in's constructor accepts the mock, but its first lock call
+ *   fails. With a real Redis client, the drop-ins ignore `FENCELOCK_URL=memory:`. The drop-ins refuse a home-made mock that has
+ *   an `evalsha` method, because it looks like a wrapper around a real client.
+ * - fencelock bypasses wrappers: overridden methods of your client, or an object with the client in a field or in the getter
+ *   `client`, `redis` or `redisClient`.
+ * - A Redis client for each request is fine. Redis clients with equal settings share fencelock's connections.
+ * - If you give an automatically renewed semaphore a TTL above 1 h, the drop-in lowers the TTL to 1 h. On stores other than
+ *   Redis, the drop-ins cap the TTL of every automatically renewed lock in this way.
+ * - A duration must be finite and above 0, or the call throws an `InvalidArgumentError`.
+ * - If your Redis client's wrapper renames keys, the acquire throws an `InvalidArgumentError`: give the drop-in
+ *   `await connect(redis, { prefix })` instead. If the wrapper hides its client, as in a closure or a `#private` field, or has
+ *   clients of several databases, pass the client itself.
+ * - Await each call on a lock before you make the next one. Calls that you don't await normally keep their order, but can lose
+ *   it in an outage, under overload or after a timeout. Always await a `MultiSemaphore`'s acquire, and don't extend a lock that
+ *   you have released.
+ *
  * @module fencelock/redlock
  */
 

@@ -1,6 +1,9 @@
 /**
  * A drop-in for the package `redlock` 4. It uses the same keys, so old and new processes exclude each other. All times are in ms.
  *
+ * It returns Bluebird promises only if `bluebird` is installed. Its TypeScript types declare plain promises in either case. The
+ * module `fencelock/redlock` lists the differences that all drop-ins have.
+ *
  * @module fencelock/redlock4
  */
 

@@ -1,6 +1,10 @@
 /**
  * Keeps leases and queue positions alive while the program's thread is blocked: a second thread, the guard, then runs the client.
  * The program's thread takes the client back with its next call.
+ *
+ * A blocked loop sends nothing to the server, so a call can time out. Some unfinished calls, such as `forceRelease`, fail when
+ * the worker thread takes over. The server might still have carried out such a call. `connect`, `inspect` and `list` are
+ * retried instead of failing.
  */
 
 import { MessageChannel, type MessagePort, receiveMessageOnPort, Worker } from "node:worker_threads";

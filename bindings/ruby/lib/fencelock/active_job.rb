@@ -13,6 +13,34 @@ module Fencelock
   #   end
   #
   # The locks are those of {Fencelock.client}, unless {Config#redlock_servers=} names a server.
+  #
+  # {SidekiqLocks} says how long a lock lasts. This module differs from activejob-uniqueness in these ways:
+  #
+  # - A job releases only its own lock, never the lock of another job with the same arguments. This is also true with
+  #   `perform_now`. `unlock!` needs the job's arguments.
+  # - A failed job keeps its lock only if it will be retried.
+  # - A job that waits for a commit takes its lock after that commit. `perform_later` then returns the job, even if it
+  #   turns out to be a duplicate.
+  # - With `:while_executing` or `:until_and_while_executing`, a copy that the queue delivers during the job's run waits
+  #   for up to 60 s. It is skipped if that run succeeds.
+  # - As in the old gem, `ActiveJob.perform_all_later` takes no lock.
+  # - If Redis is full, an enqueue raises `Redlock::LockAcquisitionError` only if your program still loads the redlock
+  #   gem. In either case, the error has redlock's text and counts as an outage, so `on_redis_connection_error` handles
+  #   it.
+  # - `redlock_options` has no effect, so a duplicate is refused at once, without retrying the lock.
+  # - Custom strategies and the `lock` and `unlock` events are not provided. To observe acquires, subscribe to the
+  #   `acquire.fencelock` event.
+  #
+  # What happens to a job that is enqueued in a transaction depends on its queue:
+  #
+  # - If the queue waits for the commit, by `enqueue_after_transaction_commit` or `Sidekiq.transactional_push!`, the job
+  #   takes its lock after the commit. With `unique` and `on_conflict: :raise`, you get the error only if the lock is
+  #   already taken at the call; a later conflict is logged. If the store is down after the commit, a `unique` job is
+  #   queued without its lock.
+  # - If the queue is a table in your database, the job takes its lock at once, and frees it at a rollback. A refused
+  #   job is tried again after the commit. It then waits up to 2 s for the transaction of an equal job, and is queued if
+  #   that one is still open.
+  # - If the queue gets the job at once, the job is judged at once, and may run before the commit.
   module ActiveJobLocks
     # The base of the errors that programs of activejob-uniqueness rescue.
     class Error < RuntimeError; end

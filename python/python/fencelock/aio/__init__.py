@@ -14,6 +14,15 @@ cancels the body of its `async with`, which then raises `LockLostError`, as `asy
 with `TimeoutError`. Several event loops can use one client, also at the same time.
 
 The exceptions are those of `fencelock`.
+
+If other code also cancels a task whose lease is lost, the block raises `CancelledError` instead of
+`LockLostError`. Cancelling a task doesn't end its wait for the release at the end of the block.
+
+In trio, a lock's `async with` block is a cancel scope. The block must end in the task that began
+it. An asynchronous generator must not `yield` inside a cancel scope. To `yield` while you hold a
+lock, create the lock with `on_loss="event"`, which opens no cancel scope. With anyio's asyncio
+backend, fencelock cancels a task that loses its lease, even inside `CancelScope(shield=True)`. The
+cancellation is delivered only once.
 """
 
 from typing import TYPE_CHECKING, NoReturn

@@ -54,6 +54,18 @@ public object Fencelock {
      * - Redisson: `RedissonClient`, `Config`
      * - Spring Data: `RedisConnectionFactory`, `StringRedisTemplate`
      *
+     * Some clients need care:
+     * - If your program changes the login of Jedis's `DefaultRedisCredentialsProvider` at run time, pass the drop-ins a
+     *   client from `Fencelock.connect`, which picks up such changes. `Fencelock.shared` and the drop-ins' own clients
+     *   read that provider only once.
+     * - You can pass a Redis client that uses tracing. You can also pass a Spring AOP proxy, if its target is always
+     *   the same Redis client. fencelock opens its own connections, which bypass the tracing and the AOP proxy. If your
+     *   client has any other wrapper, pass the unwrapped client.
+     * - fencelock can't read certificates from a prebuilt TLS context, or from a keystore that you gave Lettuce as a
+     *   `File`. Instead, set fencelock's `tlsCa` and `tlsCert` options, or pass a `KeyStore` as `tlsTrustStore` and
+     *   `tlsKeyStore`.
+     * - With a Redisson client, fencelock takes the Sentinels' password only from `setSentinelPassword`.
+     *
      * @throws InvalidArgumentException for any other object, or for a setting that can't be read, such as a mapper
      * of addresses. The other errors are those of connecting by URL
      */

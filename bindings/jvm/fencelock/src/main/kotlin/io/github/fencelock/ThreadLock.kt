@@ -31,6 +31,22 @@ private val memoryBarrier = AtomicLong()
  * A lock that is unlocked inside a transaction of Spring stays held until that ends, as [Lock.untilCommit] describes,
  * so [lock] can throw an [AcquireTimeoutException]. With a `leaseTime`, that needs a lock that was also taken inside
  * the transaction. Until the transaction ends, locking again restarts the first `leaseTime`, not a new one.
+ *
+ * It differs from Redisson's `RLock` in these ways:
+ * - It is not an `RLock`, and has no `…Async` methods, listeners or thread ids. In asynchronous code, use
+ *   `acquireAsync()`, whose lease belongs to no thread.
+ * - A Redis that may evict a lock is refused, unless you set `danger_accept_unsafe_server`.
+ * - A thread's first acquire decides whether the lock is renewed; re-entering doesn't change that. If the lock is not
+ *   renewed, re-entering with a `leaseTime` restarts the countdown from that value. Redisson adds the new `leaseTime`
+ *   to a write lock's remaining time, but fencelock doesn't. On Redis, re-entering a plain lock with a small
+ *   `leaseTime` can shorten its remaining time. Re-entering never shortens the remaining time of a read-write lock, or
+ *   of a lock on another store.
+ * - During an outage, `isHeldByCurrentThread` returns true until the lock has expired by the client's own clock. The
+ *   method doesn't throw, as that would skip the `unlock` in `if (lock.isHeldByCurrentThread()) lock.unlock()`.
+ * - On a read-write lock, `isLocked` and `forceUnlock` apply to the writer and to every reader.
+ * - A lock that you took without a `leaseTime` argument is released when its client is closed.
+ * - A full Redis causes an `UnavailableException` with Redis's `OOM` text, not the exception of Redisson or of your
+ *   Redis client.
  */
 public class ThreadLock internal constructor(
     private val lock: Lock,

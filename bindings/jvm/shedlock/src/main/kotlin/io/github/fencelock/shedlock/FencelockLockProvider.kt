@@ -74,6 +74,20 @@ private const val AUX_GROUP = "lockAtLeastFor"
  * one `LockConfiguration` for many runs.
  *
  * A job's lock is measured in a group with the job's name, and all further locks in the group `lockAtLeastFor`.
+ *
+ * Its limits:
+ * - A job gets no fencing token, because ShedLock passes nothing to the job.
+ * - On Redis, set `lockAtLeastFor` and `ttl` the same way on all hosts. Otherwise, if a host with both options dies or
+ *   closes its client, a host with neither can repeat its job too early.
+ * - A `lockAtMostFor` of zero is refused.
+ * - On stores other than Redis, `extend` can't set a fixed expiry of more than 24 h. On those stores, `extend` also
+ *   can't shorten the expiry on the server. The provider releases the lock at the shorter time, unless the host dies
+ *   first.
+ * - On ZooKeeper and Kubernetes, fencelock renews a job's lock instead of giving it a fixed expiry. On PostgreSQL or a
+ *   file, fencelock renews the lock if `lockAtMostFor` exceeds 24 h. If the host dies or disconnects, the renewals
+ *   stop, and the lock expires within 1 h. Another host might then run the job before `lockAtMostFor` has elapsed, so
+ *   fencelock logs a warning.
+ * - A ShedLock job reports `hold.duration` only if you pass a `ttl` to `FencelockLockProvider`.
  */
 @OptIn(InternalFencelockApi::class)
 public class FencelockLockProvider private constructor(

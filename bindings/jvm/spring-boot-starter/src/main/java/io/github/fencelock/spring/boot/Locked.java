@@ -60,6 +60,24 @@ import java.lang.annotation.Target;
  *   <li>With AspectJ weaving, fencelock ignores the method's {@code @Transactional}, and always
  *   keeps the lock until the caller's transaction ends.
  * </ul>
+ *
+ * <p>{@code @Retryable} wraps {@code @Locked}, so it can retry after a lock error. Each attempt
+ * acquires the lock anew. If an aspect of your own has an {@code @Order}, Spring calls that aspect
+ * before fencelock acquires the lock.
+ *
+ * <p>The starter knows each transaction manager that is a bean, or that {@code @Transactional} or a
+ * {@code TransactionTemplate} bean uses. With another manager, or without the starter:
+ *
+ * <ul>
+ *   <li>End a JPA transaction with {@code flush()}. Otherwise JPA writes after fencelock's last
+ *   check of the lease.
+ *   <li>If you nest the transactions of two managers, only the inner one keeps the lock.
+ *   <li>If a transaction has used no lock, its {@code afterCommit} hook looks like its body. A
+ *   {@code REQUIRES_NEW} call there is refused a lock that the hook has released before.
+ *   <li>On another database than PostgreSQL, a listener's call of a method with {@code REQUIRED}
+ *   looks like a new transaction, so its lock is released before its writes commit. Use {@code
+ *   REQUIRES_NEW}.
+ * </ul>
  */
 @Documented
 @Retention(RetentionPolicy.RUNTIME)
