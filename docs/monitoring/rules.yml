@@ -146,6 +146,8 @@ groups:
           unless on (fencelock_job) fencelock_run_first_timestamp_seconds
 
       - alert: FencelockJobMissing
+        # The delay lets a new job finish its first run. It restarts if Prometheus is down for more than
+        # five minutes. With several lock servers, the job must be missing on all of them.
         expr: |
           time() - fencelock_job_missing_since_timestamp_seconds
             > 1.5 * fencelock_job_expected_period_seconds + 600

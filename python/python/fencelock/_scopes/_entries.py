@@ -3,7 +3,8 @@
 A lock object owns the leases of its open blocks, in `_entries`, which the extension reads too.
 A `with` statement enters and exits in the same frame, even in a generator that resumes in another
 thread. So the frame identifies an entry. Compiled code, such as Cython's, has no frames, and its
-blocks are identified by their thread or task.
+blocks are identified by their thread or task. So if two Cython generators in one thread or task
+share a lock object, one can release the other's lease.
 """
 
 from __future__ import annotations
