@@ -1677,6 +1677,10 @@ int32_t fencelock_lease_abandon(fencelock_lease *lease, fencelock_error **error)
  * be working under it. So a renewed lease stays held until its client closes, and a warning is logged.
  * A lease without renewal expires. The lease still has to be freed. Any thread.
  *
+ * The lease of an acquire that could wait is left to expire once its own client waits for the lock. It
+ * also is if you call `fencelock_lease_abandon` afterwards, to report that the thread or request which
+ * acquired it has ended. That call leaves any other forgotten lease as it is.
+ *
  * Errors: `FENCELOCK_INVALID_ARGUMENT`.
  */
 int32_t fencelock_lease_forget(fencelock_lease *lease,

@@ -17,7 +17,8 @@ import (
 // under [Lease.Context], which is cancelled then, and pass [Lease.Fence] to the resource to reject late writes.
 //
 // End every lease with [Lease.Unlock] or [Lease.Close]. If a forgotten lease is garbage-collected, a warning names the
-// lock, and the lease is renewed until its client closes.
+// lock, and the lease is renewed until its client closes. But the lease of a waiting [Client.Lock] is left to expire once
+// its own client waits for that lock.
 type Lease struct {
 	_ noCopy
 	holding

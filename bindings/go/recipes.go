@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"runtime"
+	"slices"
 	"time"
 
 	"github.com/fencelock/fencelock/bindings/go/internal/engine"
@@ -30,7 +31,8 @@ func (e *Election) Campaign(ctx context.Context) (*Lease, error) {
 			return nil, invalidArgument("one candidate leads an election at a time; leave Shared, Slots and Linger out")
 		}
 	}
-	return e.client.Lock(ctx, e.name, e.options...)
+	campaign := LockOption{named: engine.FlagOption("campaign", true)}
+	return e.client.Lock(ctx, e.name, append(slices.Clip(e.options), campaign)...)
 }
 
 // Leader returns the current leader; nil if there is none.

@@ -33,6 +33,12 @@ pub(crate) const ALL: &[Scenario] = &[
     .quick()
     .also_in_memory()
     .needs("discard"),
+    Scenario::solo(
+        "a_wait_ends_its_clients_discarded_lease",
+        a_wait_ends_its_clients_discarded_lease,
+    )
+    .also_in_memory()
+    .needs("discard"),
     Scenario::pair("a_blocked_program_keeps_its_lease", a_blocked_program_keeps_its_lease)
         .quick()
         .needs("block"),
@@ -115,13 +121,22 @@ fn a_dropped_lock_is_free_at_once(stage: &Stage) {
     }
 }
 
-/// The program may still be working under a lease that the garbage collector has found.
+/// The program may still be working under a lease that the garbage collector has found. That of
+/// a single attempt even outlasts its thread, and a wait of its own client.
 fn a_discarded_lease_lasts_until_its_client_closes(stage: &Stage) {
     let (a, b, ttl) = (stage.party(0), stage.party(1), renewed_ttl(stage));
-    a.acquire("x").ttl(ttl).unwatched().lease().discard();
+    a.acquire("x").ttl(ttl).unwatched().attempt().expect("the lock is free").discard();
+    assert_eq!(a.acquire("x").error_with_timeout(200).kind, "acquire_timeout");
     assert_throughout(ttl + 500, || b.acquire("x").attempt().is_none());
     a.close();
     b.acquire("x").attempt().expect("the close has released the lock").release().unwrap();
+}
+
+/// An error has skipped the release, and the next request of that program waits for the lock.
+fn a_wait_ends_its_clients_discarded_lease(stage: &Stage) {
+    let party = stage.party(0);
+    party.acquire("x").ttl(renewed_ttl(stage)).unwatched().lease().discard();
+    party.acquire("x").lease().release().unwrap();
 }
 
 fn a_blocked_program_keeps_its_lease(stage: &Stage) {

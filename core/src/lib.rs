@@ -207,6 +207,7 @@ pub use {
     decisions::listing::matches,
     decisions::periodic::{LastSuccess, periodic_marker_of},
     internal::completion,
+    native::ForgottenLease,
     native::net::runtime_cas::add_runtime_cas,
     process::descriptor::RawFd as Descriptor,
     process::event_loop::EventLoop,

@@ -188,7 +188,7 @@ export declare class Port {
    * watch does not keep the loop alive.
    */
   watch(lease: number): void
-  /** Drops a lease that was garbage-collected. If it is renewed, it stays held until its client closes. */
+  /** Drops a lease that was garbage-collected. If it is renewed, it stays held while it may be in use. */
   forget(lease: number): void
   /** Drops a lease without a release, so that it expires. That is logged if it was being renewed. */
   discard(lease: number): void

@@ -161,7 +161,7 @@ impl Port {
         self.lease(lease, |lease| lease.watch_loss(move |reason| lost(Some(reason))));
     }
 
-    /// Drops a lease that was garbage-collected. If it is renewed, it stays held until its client closes.
+    /// Drops a lease that was garbage-collected. If it is renewed, it stays held while it may be in use.
     #[napi(catch_unwind)]
     pub fn forget(&self, lease: u32) {
         if let Some(lease) = self.take(lease) {

@@ -239,6 +239,25 @@ test("the signal of a garbage-collected lease aborts at the loss, and not before
     assert.deepEqual([result.code, result.output], [0, expected], result.errors);
 });
 
+test("a wait of its own client ends a garbage-collected lease, and aborts its signal, but not a leader's", async () => {
+    const result = await run(
+        server.url,
+        `${CONNECT}
+        const ticking = setInterval(gc, 20);
+        const listen = ({ signal }) => signal.addEventListener("abort", () => console.log(signal.reason.lock));
+        const warning = new Promise((told) => process.once("warning", told));
+        await client.election("leader", { ttl }).campaign().then(listen);
+        await warning;
+        await client.lock("leader").acquire({ timeout: 200 }).catch(() => console.log("leads"));
+        await client.lock("cart", { ttl: ${RENEWED_TTL} }).acquire().then(listen);
+        await client.lock("cart").using(() => console.log("acquired"));
+        clearInterval(ticking);
+        process.exit();`,
+        "--expose-gc",
+    );
+    assert.deepEqual([result.code, result.output], [0, "leads\ncart\nacquired\n"], result.errors);
+});
+
 test("a using whose body only waits for the loss keeps its lease from being garbage-collected", async () => {
     const result = await run(
         server.url,

@@ -211,7 +211,7 @@ test("a failed nested acquire does not hide the lease of the enclosing function"
     }
 });
 
-test("a lease that no function can release any more stays held, with a warning", async () => {
+test("a lease that no function can release any more is logged, and expires at the next wait", async () => {
     const program = `import { DistributedLock, setLog } from "fencelock";
         import { setTimeout as pause } from "node:timers/promises";
         let warning;
@@ -230,10 +230,9 @@ test("a lease that no function can release any more stays held, with a warning",
         console.log(refused.name);
         while (warning === undefined) await pause(1, gc());
         console.log(warning);
-        const next = new DistributedLock("p", { timeout: ${RENEWED_TTL + 500} });
-        console.log(await next.acquire().catch((error) => error.name));`;
+        console.log(await new DistributedLock("p", { timeout: ${LONG_WAIT} }).acquire());`;
     const result = await run("memory:", program, "--expose-gc");
-    assert.match(result.output, /^NotHeldError\n.*discarded.*\nAcquireTimeoutError\n$/s, result.errors);
+    assert.match(result.output, /^NotHeldError\n.*discarded.*\ntrue\n$/s, result.errors);
 });
 
 test("a holder may start the next acquire before it releases", async () => {

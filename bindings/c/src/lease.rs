@@ -1,8 +1,8 @@
 //! Leases: their accessors, renewal and release.
 
 use std::ffi::c_void;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use fencelock::completion::oneshot;
@@ -34,8 +34,9 @@ pub(crate) struct Lease {
     of_loop: bool,
     /// Whether the lease was detached, so that the end of its scope has nothing to do.
     detached: AtomicBool,
-    /// Whether a garbage collector has given the lease up, so that freeing it releases nothing.
-    forgotten: AtomicBool,
+    /// Set once a garbage collector has given the lease up, so that freeing it releases nothing. It
+    /// includes the carried leases.
+    forgotten: OnceLock<Vec<fencelock::ForgottenLease>>,
     /// Set on the first lease of an acquire of several locks. That lease *carries* the others: its
     /// checks and its release cover them, until `fencelock_lease_next` hands them to the program.
     carried: Option<Box<Carried>>,
@@ -54,7 +55,7 @@ impl Lease {
             client: client.clone(),
             of_loop: false,
             detached: AtomicBool::new(false),
-            forgotten: AtomicBool::new(false),
+            forgotten: OnceLock::new(),
             carried: is_first_of_several.then(Box::default),
             listeners: Listeners::new(),
         }
@@ -188,7 +189,7 @@ impl Kind for Lease {
         self.listeners.end();
         // Dropping a plain lease releases it. An explicit release is needed only to send it through
         // the lease's event loop, or to release the carried leases together with it.
-        if (self.of_loop || self.carried.is_some()) && !self.forgotten.load(Ordering::Acquire) {
+        if (self.of_loop || self.carried.is_some()) && self.forgotten.get().is_none() {
             self.give_back();
         }
     }
@@ -512,7 +513,10 @@ pub unsafe extern "C" fn fencelock_lease_abandon(
     run_export("fencelock_lease_abandon", error, || {
         let lease = Lease::find(lease)?;
         lease.stop_handing_out();
-        lease.with_carried().for_each(|each| each.abandon());
+        match lease.forgotten.get() {
+            Some(forgotten) => forgotten.iter().for_each(fencelock::ForgottenLease::end_work),
+            None => lease.with_carried().for_each(|each| each.abandon()),
+        }
         Ok(())
     })
 }
@@ -520,6 +524,10 @@ pub unsafe extern "C" fn fencelock_lease_abandon(
 /// Gives up a lease that a garbage collector has found. The program did not release it, and may still
 /// be working under it. So a renewed lease stays held until its client closes, and a warning is logged.
 /// A lease without renewal expires. The lease still has to be freed. Any thread.
+///
+/// The lease of an acquire that could wait is left to expire once its own client waits for the lock. It
+/// also is if you call `fencelock_lease_abandon` afterwards, to report that the thread or request which
+/// acquired it has ended. That call leaves any other forgotten lease as it is.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT`.
 #[unsafe(no_mangle)]
@@ -530,8 +538,7 @@ pub unsafe extern "C" fn fencelock_lease_forget(
     run_export("fencelock_lease_forget", error, || {
         let lease = Lease::find(lease)?;
         lease.stop_handing_out();
-        lease.forgotten.store(true, Ordering::Release);
-        lease.with_carried().for_each(|each| each.forget());
+        lease.forgotten.get_or_init(|| lease.with_carried().filter_map(|it| it.forget()).collect());
         Ok(())
     })
 }

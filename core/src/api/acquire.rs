@@ -46,15 +46,15 @@ impl LockDescription {
     }
 
     /// Takes the lock without a request, if it lingers in this client and no caller is using it.
-    pub(crate) fn take_lingering(&self) -> Option<Lease> {
+    pub(crate) fn take_lingering(&self, is_waiting_call: bool) -> Option<Lease> {
         self.lock.options.linger?;
         self.check().ok()?;
-        self.shared.session().ok()?.take_lingering(&self.lock).map(Lease::new)
+        self.shared.session().ok()?.take_lingering(&self.lock, is_waiting_call).map(Lease::new)
     }
 
     /// Acquires this lock in a task, without the locks of other clients.
     pub(super) async fn acquire_alone(&self, params: AcquireParams) -> Acquired {
-        match self.take_lingering() {
+        match self.take_lingering(params.wait_limit.waits()) {
             None => into_lease(self.start(params, Caller::Task)?.await),
             lease => Ok(lease),
         }
@@ -109,7 +109,7 @@ pub(crate) fn acquire_blocking(
 ) -> Acquired {
     let mut outcome = if !description.others.is_empty() {
         engine::block_on_with(acquire(description.clone(), params), reborrow(&mut interrupt))?
-    } else if let Some(lease) = description.take_lingering() {
+    } else if let Some(lease) = description.take_lingering(params.wait_limit.waits()) {
         return Ok(Some(lease));
     } else {
         let call = description.start(params, Caller::Thread { stays: true });

@@ -345,10 +345,10 @@ impl Lock {
     }
 
     /// Takes the lock if it lingers in this client and no caller is using it. This saves even a
-    /// pass of the event loop.
+    /// pass of the event loop. It is only for an acquire that would wait.
     #[doc(hidden)]
     pub fn take_lingering(&self) -> Option<Lease> {
-        self.0.description.take_lingering().map(Lease)
+        self.0.description.take_lingering(true).map(Lease)
     }
 
     /// As [`try_acquire_with`](Self::try_acquire_with).

@@ -1,7 +1,7 @@
 //! The handle of a lease in its session, and the callbacks for the lease's end.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use rustc_hash::FxHashMap;
@@ -74,11 +74,40 @@ pub(crate) struct LeaseHandle {
     is_over: AtomicBool,
 }
 
+/// A lease that a garbage collector has found, for a binding that knows which work has acquired it.
+/// It does not keep the client open, and dropping it changes nothing.
+#[derive(Debug)]
+pub struct ForgottenLease {
+    session: ProcessLocal<Weak<Session>>,
+    id: LeaseId,
+}
+
+impl ForgottenLease {
+    /// Whether [`end_work`](Self::end_work) would still stop the lease's renewal.
+    #[must_use]
+    pub fn awaits_end_of_work(&self) -> bool {
+        let session = self.session.get().and_then(Weak::upgrade);
+        session.is_some_and(|session| session.state().client.awaits_sign(self.id))
+    }
+
+    /// Reports that the thread, task or request which acquired the lease has ended. The lease of a
+    /// waiting acquire is then left to expire.
+    pub fn end_work(&self) {
+        if let Some(session) = self.session.get().and_then(Weak::upgrade) {
+            session.update(Caller::Background, |state, _, now| state.client.end_work(self.id, now));
+        }
+    }
+}
+
 impl Session {
     /// Takes a lock without a request, if it lingers in this client and no caller is using it.
-    pub(crate) fn take_lingering(self: &Arc<Self>, lock: &Arc<Lock>) -> Option<LeaseHandle> {
+    pub(crate) fn take_lingering(
+        self: &Arc<Self>,
+        lock: &Arc<Lock>,
+        is_waiting_call: bool,
+    ) -> Option<LeaseHandle> {
         self.update(Caller::Background, |State { client, .. }, _, now| {
-            let lease = client.take_lingering(lock, now)?;
+            let lease = client.take_lingering(lock, is_waiting_call, now)?;
             LeaseHandle::new(self, client, lease).ok()
         })
     }
@@ -171,10 +200,10 @@ impl LeaseHandle {
     }
 
     /// As [`Client::forget`]. Dropping the handle then releases nothing.
-    pub(crate) fn forget(&self) {
-        if let Some(session) = self.session.get().filter(|_| self.set_over()) {
-            session.update(Caller::Background, |state, _, now| state.client.forget(self.id, now));
-        }
+    pub(crate) fn forget(&self) -> Option<ForgottenLease> {
+        let session = self.session.get().filter(|_| self.set_over())?;
+        session.update(Caller::Background, |state, _, now| state.client.forget(self.id, now));
+        Some(ForgottenLease { session: ProcessLocal::new(Arc::downgrade(session)), id: self.id })
     }
 
     /// Runs a check of the client on the lease. Only a failure can have outputs, such as a loss.

@@ -31,6 +31,7 @@ mod wake_pipe;
 mod zookeeper_tests;
 
 pub(crate) use self::call::{Call, Outcome};
+pub use self::lease::ForgottenLease;
 pub(crate) use self::lease::{LeaseHandle, Watch};
 pub(crate) use self::lease_set::{LossCallback, SetHandle, SetWatch};
 pub(crate) use self::session::Caller;

@@ -391,7 +391,7 @@ impl Client {
 
     /// Takes a lingering lock that no call is using, without a request. Returns the lease's id.
     pub fn take_lingering(&mut self, lock: &Arc<Lock>, now: Moment) -> Option<u32> {
-        self.with_client(now, |client| client.take_lingering(lock, now)).map(|lease| lease.0)
+        self.with_client(now, |client| client.take_lingering(lock, true, now)).map(|lease| lease.0)
     }
 
     /// Cancels a watch or an acquire call, and releases any lock that it gets. No event follows.

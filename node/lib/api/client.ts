@@ -351,7 +351,8 @@ export class Client implements AsyncDisposable {
      */
     election(name: string, options: ElectionOptions = {}): Election {
         checkElection(options);
-        return new Election(this.lock(name, options));
+        checkName(name);
+        return new Election(this.#createLock(name, [...namedOptions(options), ["campaign", 1]], options));
     }
 
     /**

@@ -28,7 +28,8 @@ const NUMBERS_PER_LEASE = 3;
  * between its steps.
  *
  * End a lease with {@link release}, or declare it with `await using`. A lease that is garbage-collected while held is *not* released:
- * a warning names the lock, and the lease is renewed until its client closes.
+ * a warning names the lock, and the lease is renewed until its client closes. But the lease of a waiting `acquire` is left to expire
+ * once its own client waits for that lock. Its {@link signal} then aborts.
  *
  * @example
  * ```ts

@@ -62,7 +62,8 @@ func (s *session) beginAcquire(wait time.Duration, locks []engine.Lock) (pending
 			return
 		}
 		defer s.module.Xforget_lock(lock)
-		if len(locks) == 1 && locks[0].Has("linger") {
+		// The module takes a lingering lock this way only for an acquire that would wait.
+		if wait != 0 && !locks[0].IsTry && len(locks) == 1 && locks[0].Has("linger") {
 			if lease := s.module.Xtake_lingering(lock, now); lease != 0 {
 				taken := record{kind: kindAcquired, detail: uint32(lease), numericValue: s.module.Xfence(lease)}
 				s.calls[call] <- taken

@@ -162,10 +162,12 @@ impl Lease {
     }
 
     /// Gives up the handle of a lease that a garbage collector has found. The program may still rely on
-    /// the lock, so a renewed lease stays held until its client closes, and a warning is logged.
+    /// the lock, so a renewed lease stays held, and a warning is logged. That of a waiting acquire is
+    /// left to expire once its client waits for the lock, or the result reports the end of its work.
     #[doc(hidden)]
-    pub fn forget(&self) {
-        self.0.handle.forget();
+    #[expect(clippy::must_use_candidate, reason = "only some bindings know of the work's end")]
+    pub fn forget(&self) -> Option<crate::ForgottenLease> {
+        self.0.handle.forget()
     }
 
     /// As [`crate::Lease::abandon`].

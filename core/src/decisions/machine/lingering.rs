@@ -193,7 +193,13 @@ impl Lingering {
 /// Calls on lingering locks.
 impl Machine {
     /// Takes a lingering lock that no call is using, without a request. Returns the lease's id.
-    pub(crate) fn take_lingering(&mut self, lock: &Arc<Lock>, now: Moment) -> Option<LeaseId> {
+    /// `is_waiting_call` says whether the caller would wait if the lock were taken.
+    pub(crate) fn take_lingering(
+        &mut self,
+        lock: &Arc<Lock>,
+        is_waiting_call: bool,
+        now: Moment,
+    ) -> Option<LeaseId> {
         self.now = now;
         self.check_open().ok().filter(|()| lock.count() == 1)?;
         let lock_id = self.lingering.find(lock, &mut self.log_records)?;
@@ -207,6 +213,9 @@ impl Machine {
         let taken = entry.table.take(acquire, now, &mut effects);
         let lease = taken.and_then(|(id, fence)| self.hand_to_call(lock_id, lock, id, fence));
         self.apply_linger_effects(lock_id, effects);
+        if let Some(lease) = lease.filter(|_| is_waiting_call) {
+            self.leases.note_waiting_acquire(lease);
+        }
         match lease {
             Some(lease) => self.note_acquired(lease, now, None),
             // Schedule an update, which removes the entry again if it was created only for this

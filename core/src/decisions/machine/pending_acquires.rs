@@ -235,6 +235,7 @@ impl Machine {
             return self.report_outcome(caller, &acquire, Err(error.at(&acquire.lock.name)));
         }
         self.note_expiry(&acquire.lock.options);
+        self.expire_blockers(&acquire);
         let lingers = (acquire.lock.count() == 1 && self.lingering.may_apply_to(&acquire.lock))
             .then(|| acquire.lock.clone());
         // A resumed acquire has used a part of its time, as has one with locks of several clients.

@@ -1,8 +1,8 @@
 //! The life cycle of a lease after its grant: renewal, confirmation, loss, release and removal.
 
 use super::{
-    Arc, Claim, Error, ErrorKind, Event, Granted, HoldTimes, Job, Lease, LeaseEvent, LeasePhase,
-    LeaseState, LeaseTimes, Leases, Lock, LossReason, MAX_EARLY_ENDS, Machine, Moment,
+    Arc, Claim, Error, ErrorKind, Event, Granted, HoldTimes, IfForgotten, Job, Lease, LeaseEvent,
+    LeasePhase, LeaseState, LeaseTimes, Leases, Lock, LossReason, MAX_EARLY_ENDS, Machine, Moment,
     ReleaseOutcome, Released, RenewCall, RenewalOutcome, ReplyTo, Request, Response, Result,
     Servers, Token, VecDeque, check_replicas, renewal_timeout,
 };
@@ -56,6 +56,7 @@ impl Machine {
             release_call: None,
             was_ended_in_release: false,
             has_handle,
+            if_forgotten: IfForgotten::Stays,
             replicas: 0,
             job: Job::None,
             others: VecDeque::new(),
@@ -599,6 +600,7 @@ impl Machine {
                 // in flight.
                 self.withdraw_late_request(id);
             }
+            self.leases.unlist_forgotten(id);
             // Release the leases of the same acquire that the host never took.
             let others = self.leases.all.remove(&id).map(|lease| lease.others);
             others.into_iter().flatten().for_each(|other| self.release_unreturned(other));

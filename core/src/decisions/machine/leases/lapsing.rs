@@ -55,24 +55,6 @@ impl Machine {
         self.let_lapse(lease, None, Lapse::AtExpiry);
     }
 
-    /// Drops the handle of a lease that a garbage collector has found. The program may still be working
-    /// under it, so it stays renewed until the client closes. A lease without renewal is
-    /// [discarded](Self::discard). Returns whether the lease goes on.
-    pub(crate) fn forget(&mut self, lease: LeaseId, now: Moment) -> bool {
-        self.now = now;
-        let found = self.leases.all.get_mut(&lease);
-        let Some(found) = found.filter(|found| found.is_held() && found.lock.options.renew) else {
-            self.discard(lease, now);
-            return false;
-        };
-        found.has_handle = false;
-        let text = "a lease was discarded without release, so the lock stays taken until its client \
-                    closes; release each lease, or turn renew off for one that is meant to expire";
-        let warning = found.describe(LogRecord::warning(text), now);
-        self.log_limited("leases discarded without release", warning);
-        true
-    }
-
     /// Ends a held lease, and leaves its lock taken for `keep`. The call ends with `Done` or
     /// `Failed`.
     #[cfg(not(target_family = "wasm"))]

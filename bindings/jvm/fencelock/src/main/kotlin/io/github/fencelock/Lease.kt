@@ -32,7 +32,7 @@ import kotlin.time.Duration as KotlinDuration
  * A lease that is released inside a transaction of Spring stays held until that ends: see [Lock.untilCommit].
  *
  * Release or close every lease. A forgotten lease that is garbage-collected stays renewed until its client closes, and
- * a warning names its lock.
+ * a warning names its lock. But that of a waiting acquire is left to expire once its own client waits for the lock.
  */
 public class Lease internal constructor(
     private val client: Client,
