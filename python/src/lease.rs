@@ -2,6 +2,7 @@
 
 use std::ffi::c_ulong;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use fencelock::{Error, LossReason, blocking};
 use fencelock_bridge::{Event, Outcome, log, queue};
@@ -11,6 +12,7 @@ use pyo3::prelude::*;
 use crate::calls::{Interrupt, run_detached, run_wait, with_signal_checks};
 use crate::error::to_exception;
 use crate::events::to_python;
+use crate::hooks::call_hook;
 use crate::interpreter::Thread;
 use crate::options::from_seconds;
 use crate::port::{Custom, Operation, Port, begin_operation};
@@ -24,11 +26,24 @@ pub(crate) struct Lease {
     has_reached_caller: AtomicBool,
     /// The thread that acquired the lock.
     thread: Thread,
+    /// The task, request or thread that acquired the lock, as `_scopes/_work.py` describes it.
+    work: Mutex<Option<Py<PyAny>>>,
 }
 
 impl From<blocking::Lease> for Lease {
     fn from(inner: blocking::Lease) -> Self {
-        Self { inner, has_reached_caller: AtomicBool::new(false), thread: Thread::current() }
+        Self {
+            inner,
+            has_reached_caller: AtomicBool::new(false),
+            thread: Thread::current(),
+            work: Mutex::default(),
+        }
+    }
+}
+
+impl Lease {
+    fn locked_work(&self) -> MutexGuard<'_, Option<Py<PyAny>>> {
+        self.work.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -243,6 +258,16 @@ impl Lease {
         self.has_reached_caller.store(value, Ordering::Relaxed);
     }
 
+    #[getter]
+    fn work(&self, py: Python<'_>) -> Option<Py<PyAny>> {
+        self.locked_work().as_ref().map(|work| work.clone_ref(py))
+    }
+
+    #[setter]
+    fn set_work(&self, work: Option<Py<PyAny>>) {
+        *self.locked_work() = work;
+    }
+
     /// Marks this lease and the others as the caller's, in one step that no signal can interrupt.
     #[setter]
     fn set_has_reached_caller_with(&self, others: Vec<Py<Self>>) {
@@ -271,31 +296,52 @@ pub(crate) fn run_release(
     released.map(|()| None)
 }
 
-/// Garbage-collecting a lease that has reached the program does not release it, as the work under
-/// it may go on. It stays held, and a `ResourceWarning` names its lock.
-impl Drop for Lease {
-    fn drop(&mut self) {
-        if self.has_reached_caller() && self.inner.is_held() {
-            self.inner.forget();
-            Python::attach(|py| warn_discarded(py, self.inner.name()));
-        }
+/// A lease that was garbage-collected while it was held.
+#[pyclass(frozen, module = "fencelock._native")]
+#[derive(Debug)]
+pub(crate) struct ForgottenLease(fencelock::ForgottenLease);
+
+#[pymethods]
+impl ForgottenLease {
+    fn awaits_end_of_work(&self) -> bool {
+        self.0.awaits_end_of_work()
+    }
+
+    fn end_work(&self) {
+        self.0.end_work();
     }
 }
 
-fn warn_discarded(py: Python<'_>, name: &str) {
-    // Python may collect at any moment, even while an exception is propagating.
-    let pending_error = PyErr::take(py);
+/// Garbage-collecting a lease that has reached the program does not release it, as the work under
+/// it may go on. The package reports the end of that work, and a `ResourceWarning` names the lock.
+impl Drop for Lease {
+    fn drop(&mut self) {
+        if !self.has_reached_caller() || !self.inner.is_held() {
+            return;
+        }
+        let forgotten = self.inner.forget().filter(fencelock::ForgottenLease::awaits_end_of_work);
+        let work = self.locked_work().take();
+        Python::attach(|py| {
+            // Python may collect at any moment, even while an exception is propagating.
+            let pending_error = PyErr::take(py);
+            let reported = work.zip(forgotten).map_or(Ok(()), |(work, forgotten)| {
+                call_hook(py, "report_end_of_work", (work, ForgottenLease(forgotten)))
+            });
+            for result in [reported, warn_discarded(py, self.inner.name())] {
+                result.unwrap_or_else(|error| error.write_unraisable(py, None));
+            }
+            if let Some(error) = pending_error {
+                error.restore(py);
+            }
+        });
+    }
+}
+
+fn warn_discarded(py: Python<'_>, name: &str) -> PyResult<()> {
     let text = format!(
-        "the lease of lock {name:?} was discarded without release, so the lock stays taken until \
-         its client closes, or without renewal for its TTL; use `with`, or call release()"
+        "the lease of lock {name:?} was discarded without release, so the lock stays taken for its \
+         TTL or longer; use `with`, or call release()"
     );
     let category = py.get_type::<PyResourceWarning>();
-    let warned =
-        py.import("warnings").and_then(|warnings| warnings.call_method1("warn", (text, category)));
-    if let Err(error) = warned {
-        error.write_unraisable(py, None);
-    }
-    if let Some(error) = pending_error {
-        error.restore(py);
-    }
+    py.import("warnings")?.call_method1("warn", (text, category)).map(drop)
 }

@@ -47,7 +47,7 @@ mod _native {
     #[pymodule_export]
     use super::hooks::use_hook;
     #[pymodule_export]
-    use super::lease::Lease;
+    use super::lease::{ForgottenLease, Lease};
     #[pymodule_export]
     use super::lease_set::{LeaseSet, LossWatch};
     #[pymodule_export]

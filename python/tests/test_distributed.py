@@ -3,13 +3,11 @@ import logging
 import os
 import pickle
 import socket
-import sys
-import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import ExitStack, nullcontext
-from contextvars import copy_context
+from contextlib import ExitStack
+from contextvars import Context, copy_context
 from typing import Any
 
 import pytest
@@ -18,6 +16,7 @@ import redis
 import fencelock
 from conftest import HANG_LIMIT, SHORT_TTL, Program, Server, eventually, wait_for_renewal, waiters
 from fencelock import DistributedLock, _distributed
+from fencelock._scopes import _owners
 
 pytestmark = pytest.mark.usefixtures("url")
 
@@ -50,7 +49,7 @@ def test_the_lock_outlasts_its_object(name: str, client: fencelock.Client) -> No
     assert client.lock(name).try_acquire() is None
     assert DistributedLock(name).release()
     assert not client.inspect(name).holders
-    assert all(key[2] != name for key in _distributed._acquired)
+    assert all(key[2] != name for key in _owners.acquired)
 
 
 def discard_warnings(caplog: pytest.LogCaptureFixture, name: str) -> list[int]:
@@ -516,22 +515,108 @@ def test_without_a_url_localhost_is_used_lazily_with_one_warning(
     assert [record.levelno for record in warnings] == [logging.WARNING]
 
 
-def test_thread_that_ends_without_release_frees_nothing(
+def test_any_thread_releases_the_lease_of_the_only_caller(
     name: str, client: fencelock.Client
 ) -> None:
-    lock = DistributedLock(name, ttl=600)
-    # Free-threaded Python catches warnings by context, and the thread's context has ended by then.
-    by_context = sys.flags.context_aware_warnings
-    with nullcontext() if by_context else pytest.warns(ResourceWarning, match=name):
-        thread = threading.Thread(target=lock.acquire)
-        thread.start()
-        thread.join()
-        del thread
-    assert lock.acquire(blocking=False) is False
-    assert client.inspect(name).holders
-    client.force_release(name)
+    lock = DistributedLock(name, client=client)
+
+    def retry() -> None:
+        with client.lock(name):
+            assert not lock.acquire(blocking=False)
+        assert lock.acquire()
+
+    for acquire in (lock.acquire, retry, lock.acquire):
+        in_thread(acquire)
+        gc.collect()
+        assert client._native.has_leases()
+        assert in_thread(lock.release)
+        assert not client.inspect(name).holders
+        with pytest.raises(fencelock.NotHeldError):
+            in_thread(lock.release)
+
+
+@pytest.mark.parametrize("rival", ["failed", "waiting", "released", "lost"])
+def test_no_other_thread_releases_once_two_callers_share_the_object(
+    name: str, client: fencelock.Client, raw: redis.Redis, rival: str
+) -> None:
+    lock = DistributedLock(name, blocking_timeout=HANG_LIMIT)
+    with ThreadPoolExecutor(1) as pool:
+        if rival in ("released", "lost"):
+            pool.submit(lock.acquire).result(HANG_LIMIT)
+            pool.submit(lock.release if rival == "released" else lambda: raw.delete(name)).result()
+        assert lock.acquire()
+        if rival == "failed":
+            assert not pool.submit(lock.acquire, False).result(HANG_LIMIT)
+        elif rival == "waiting":
+            pool.submit(lambda: lock.acquire() and lock.release())
+            eventually(lambda: waiters(raw, name) == 1, "the rival's wait")
+        with pytest.raises(fencelock.NotHeldError):
+            in_thread(lock.release)
+        assert lock.owned()
+        assert lock.release()
+        if rival == "lost":
+            with pytest.raises(fencelock.LockLostError):
+                pool.submit(lock.release).result(HANG_LIMIT)
+    assert not client.inspect(name).holders
+
+
+def test_a_shared_object_gives_up_the_lease_of_an_ended_thread(
+    name: str, client: fencelock.Client, recwarn: pytest.WarningsRecorder
+) -> None:
+    lock = DistributedLock(name, client=client, ttl=600)
+    with lock:
+        pass
+    in_thread(lock.acquire)
+    gc.collect()
+    assert not client._native.has_leases()
+
+
+def test_a_failed_request_frees_no_lease_that_its_thread_took_for_another(name: str) -> None:
+    lock, first = DistributedLock(name), Context()
+
+    def careless_request() -> None:
+        try:
+            lock.acquire(timeout=0)
+        finally:
+            lock.release()
+
+    first.run(lock.acquire)
+    with pytest.raises(fencelock.NotHeldError):
+        Context().run(careless_request)
+    assert first.run(lock.release)
+
+
+def test_a_generator_releases_its_own_lease_in_any_thread(name: str, raw: redis.Redis) -> None:
+    """FastAPI runs each half of a dependency on any thread, in a context of its own."""
+    lock = DistributedLock(name, blocking_timeout=HANG_LIMIT)
+
+    def request(blocking: bool = True) -> Generator[bool]:
+        try:
+            yield lock.acquire(blocking)
+        finally:
+            lock.release()
+
+    first, second, careless = request(), request(), request(blocking=False)
+    with ThreadPoolExecutor(1) as pool:
+        assert pool.submit(Context().run, next, first).result(HANG_LIMIT)
+        assert not in_thread(lambda: next(careless))
+        with pytest.raises(fencelock.NotHeldError):
+            pool.submit(Context().run, next, careless).result(HANG_LIMIT)
+        waiting = pool.submit(Context().run, next, second)
+        eventually(lambda: waiters(raw, name) == 1, "the second request's wait")
+        in_thread(first.close)
+        assert waiting.result(HANG_LIMIT)
+    gc.collect()
+    in_thread(second.close)
+    assert not raw.exists(name)
+
+
+def test_max_hold_frees_the_lock(name: str, client: fencelock.Client) -> None:
+    lock = pickle.loads(pickle.dumps(DistributedLock(name, ttl=600, max_hold=0.5)))
     assert lock.acquire()
-    assert lock.release()
+    with client.lock(name).acquire(HANG_LIMIT), pytest.raises(fencelock.LockLostError) as lost:
+        lock.release()
+    assert lost.value.reason == "max_hold"
 
 
 @pytest.mark.file

@@ -2,11 +2,8 @@
 
 import os
 import sys
-import threading
-from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Never, NoReturn, Self
-from weakref import WeakKeyDictionary, ref
 
 from fencelock import _native
 from fencelock._api import _servers
@@ -18,14 +15,13 @@ from fencelock._arguments._options import (
     optional_seconds,
     to_seconds,
 )
-from fencelock._process import _events, _greenlets
-from fencelock._process._leases import LockKey
+from fencelock._process import _events
 from fencelock._process._no_gil import NO_GIL
 from fencelock._redis._clients import RedisClient, Server, library_of
 from fencelock._redis._connecting import check_pool_once
 from fencelock._scopes._entries import Entries, FrameInfo
+from fencelock._scopes._owners import Cell, Hold, Owners, acquired
 from fencelock._scopes._tracking import (
-    CallerId,
     current_caller,
     deadlock_error,
     enclosing_leases,
@@ -51,9 +47,8 @@ On ZooKeeper, a crashed holder's lease lasts up to 2 s longer.
 _PROCESS_STATE: Final = (
     "_active_client",
     "_entries",
-    "_has_tried",
-    "_lease_cells",
     "_lock",
+    "_owners",
     "_url_at_creation",
 )
 """The attributes of a `DistributedLock` that are not pickled."""
@@ -62,89 +57,24 @@ _warned_of_default_url: list[bool] = []
 """Not empty once the warning about `DEFAULT_URL` has been logged."""
 
 
-class _LeaseCell:
-    """Stores the lease of one greenlet, or the lease that all threads share."""
-
-    lease: Lease | None = None
-    caller_id: CallerId | None = None
-    """The thread, task and greenlet that acquired the lease."""
-
-
-class _ThreadCell(threading.local):
-    """Like `_LeaseCell`, with a separate lease for each thread."""
-
-    lease: Lease | None = None
-    caller_id: CallerId | None = None
-
-
-class _LeaseCells:
-    """The lease cells of one `DistributedLock`. Each is dropped with its thread or greenlet."""
-
-    __slots__ = ("_greenlet_cells", "_thread_cell", "_thread_local")
-
-    def __init__(self, thread_local: bool) -> None:
-        self._thread_local = thread_local
-        self._thread_cell: _ThreadCell | _LeaseCell = (
-            _ThreadCell() if thread_local else _LeaseCell()
-        )
-        self._greenlet_cells: WeakKeyDictionary[object, _LeaseCell] = WeakKeyDictionary()
-
-    def for_caller(self) -> _ThreadCell | _LeaseCell:
-        greenlet = _greenlets.current_greenlet() if self._thread_local else None
-        if greenlet is None:
-            return self._thread_cell
-        return self._greenlet_cells.setdefault(greenlet, _LeaseCell())
-
-
-_acquired: dict[LockKey, tuple[ref[Lease], ref[DistributedLock], _LeaseCells]] = {}
-"""For each held lock: its lease, its object and its cells. The cells keep the lease alive if the
-program discards the object.
-"""
-
-_released_by_new_object: set[LockKey] = set()
-"""The locks that the program has released through a new object. Discarding their objects is no
-mistake, so it is not logged again.
-"""
-
-_MAX_REMEMBERED_LOCKS: Final = 1024
-"""`_released_by_new_object` is emptied at this size, as each lock may have another name."""
-
-
-def _warn_if_held(key: LockKey, discarded: ref[DistributedLock]) -> None:
-    """Warns if a discarded object has left its lock held, which usually is a missed `release()`."""
-    # The exit of the process discards every object, and releases its lease.
-    if sys.is_finalizing() or key in _released_by_new_object or not (entry := _acquired.get(key)):
-        return
-    lease_ref, owner, _ = entry
-    if owner is discarded and (lease := lease_ref()) is not None and lease.is_held():
-        _events.logger.warning(
-            "lock %r: its DistributedLock was discarded without release(), so the lock stays held "
-            "and renewed; use `with`, or keep the object and release it in a `finally`",
-            lease.name,
-            extra=_events.log_extra(lease.name, fence=lease.fence),
-        )
-
-
-def _release(lease: Lease) -> None:
-    """Removes the lease from `_acquired`, and releases it."""
-    key = lease._lock._key
-    # If this lease was lost, the entry may belong to a later holder.
-    if (entry := _acquired.get(key)) is not None and entry[0]() is lease:
-        _acquired.pop(key, None)
-    lease._release_at_scope_end()
-
-
 class _BlockLease:
-    """The lease that one `with` block acquired, and the caller that acquired it."""
+    """The hold that one `with` block acquired; None if a subclass's `acquire` has made none."""
 
-    __slots__ = ("caller_id", "lease")
+    __slots__ = ("hold", "lease")
 
     def __init__(self) -> None:
+        self.hold: Hold | None = None
+        # `_native.Leaving` releases this lease if a signal interrupts the block's own release.
         self.lease: Lease | None = None
-        self.caller_id: CallerId | None = None
 
     def is_held(self) -> bool:
         return self.lease is not None and self.lease.is_held()
+
+
+def _calling_generator() -> object:
+    """Returns the generator or coroutine that has called this function's caller, if one has."""
+    frame = sys._getframe(1).f_back
+    return None if frame is None else frame.f_generator
 
 
 class DistributedLock:
@@ -156,12 +86,15 @@ class DistributedLock:
 
     `acquire()` holds the lock until `release()`, and renews the lease in the background. If the
     wait times out, `acquire()` raises an error instead of returning False. If the object is
-    discarded before `release()`, a warning is logged and the lock stays held: the same thread or
-    task can still release it through a new object of the same name.
+    discarded before `release()`, a warning is logged, and the same thread or task can still release
+    the lock through a new object of the same name. The lease is left to expire once that thread,
+    task or Django request has ended, or waits for the lock. After `blocking=False`, it stays held.
 
-    Only the thread that acquired can release. So a `finally: release()` after a timeout can't
-    release the lock of another thread. A `with` releases its own lease in any thread. With gevent
-    and eventlet, each greenlet counts as a thread.
+    Any thread may release if there is no doubt whose lease that is: if one caller at a time has
+    used the object, or the generator that acquired releases, as in a dependency of FastAPI.
+    Otherwise only the thread that acquired can. So a `finally: release()` after a timeout can't
+    release another caller's lock. A `with` releases its own lease in any thread. With gevent and
+    eventlet, each greenlet counts as a thread.
 
     Args:
         lock_name: The lock's name, 1 to 512 bytes in UTF-8.
@@ -174,8 +107,11 @@ class DistributedLock:
         blocking_timeout: The longest wait of `acquire` in seconds; 0 makes one attempt. With None,
             only an outage of the server ends the wait, after 30 s. Default 12, which outlasts the
             longest default recovery pause of Redis.
+        max_hold: The longest time that the lock is held, in seconds. Then the lease is lost, and
+            the lock is free. Default: no limit.
         client: The client to use instead of a URL: one of fencelock, redis-py or valkey-py.
-        thread_local: Whether only the thread that acquired can release. Default True.
+        thread_local: With False, all threads share one lease, and any `release()` frees it, even
+            after a failed acquire. Default True.
         group: The group under which the lock's metrics are reported, as in `Client.lock`.
         label: A description of the holder that `inspect` and `fencelock show` report, at most
             128 bytes. Default: the host and the process id.
@@ -201,6 +137,9 @@ class DistributedLock:
         lock_name: The lock's name.
     """
 
+    # An older pickle lacks this attribute.
+    _max_hold: Duration | None = None
+
     def __init__(
         self,
         lock_name: str,
@@ -208,6 +147,7 @@ class DistributedLock:
         *,
         ttl: Duration = DEFAULT_TTL,
         blocking_timeout: Duration | None = 12,
+        max_hold: Duration | None = None,
         client: Client | RedisClient | None = None,
         thread_local: bool = True,
         group: str = DEFAULT_GROUP,
@@ -228,6 +168,7 @@ class DistributedLock:
         check_pool_once(other)
         self._url = None if url is None or self._server else check_url(url)
         self._ttl = ttl
+        self._max_hold = max_hold
         self._group = group
         self._label = label
         self._until_commit = until_commit
@@ -249,14 +190,13 @@ class DistributedLock:
             self._create_lock(_servers.shared_client(Client, server))
         else:
             self._current_lock()
-        self._lease_cells = _LeaseCells(self._thread_local)
-        self._has_tried = False
+        self._owners = Owners(self._thread_local)
         self._entries: Entries[_BlockLease] = Entries()
 
     @property
-    def _lease_cell(self) -> _ThreadCell | _LeaseCell:
+    def _lease_cell(self) -> Cell:
         """The cell that stores the calling thread's or greenlet's lease."""
-        return self._lease_cells.for_caller()
+        return self._owners.cells.for_caller()
 
     def _current_client(self) -> Client:
         """Returns the lock's client. The first call chooses the server for good."""
@@ -272,6 +212,7 @@ class DistributedLock:
         return client.lock(
             self.lock_name,
             ttl=self._ttl,
+            max_hold=self._max_hold,
             group=self._group,
             label=self._label,
             until_commit=self._until_commit,
@@ -298,8 +239,7 @@ class DistributedLock:
         if lease is None:
             raise NotHeldError(
                 f"lock {self.lock_name!r}: this thread does not hold it; {advice}, in the thread "
-                "that acquired it. Set thread_local=False only to hand a lock to another thread, "
-                "as any thread's release() then frees it, even after a failed acquire()",
+                "that acquired it",
                 lock=self.lock_name,
             )
         return lease
@@ -357,9 +297,9 @@ class DistributedLock:
         limit = self._limit
         if blocking is not True or timeout is not None or blocking_timeout is not None:
             limit = self._resolve_timeout(blocking, timeout, blocking_timeout)
-        cell, caller, lock = self._lease_cell, current_caller(), self._current_lock()
-        self_ref = ref(self, partial(_warn_if_held, lock._key))
-        self._has_tried = True
+        cell, lock, owners = self._lease_cell, self._current_lock(), self._owners
+        hold = Hold(lock._key, waits=bool(blocking) and limit != 0)
+        entry = owners.begin_acquire(hold, _calling_generator())
         # A lease in this thread's cell does not prove a deadlock: a web framework may have acquired
         # it on this thread for another request. Without `thread_local`, another thread may also
         # release it.
@@ -370,21 +310,19 @@ class DistributedLock:
                 lock._key,
                 has_timeout=limit is not None,
             )
-        caller_id = caller if self._thread_local else None
+        caller_id = hold.caller.id if self._thread_local else None
         if blocking:
             lease = lock._acquire(limit, caller_id)
         elif (tried := lock._try_acquire(None, caller_id)) is not None:
             lease = tried
         else:
             return False
-        try:
-            lease_ref = ref(lease)
-        except BaseException:
-            # Python may raise KeyboardInterrupt after any call, and the lock would then stay held.
-            lease._release_at_scope_end()
-            raise
-        cell.lease, cell.caller_id = lease, caller
-        _acquired[lock._key] = lease_ref, self_ref, self._lease_cells
+        # Call no function from here on: Python may raise KeyboardInterrupt after any call, and the
+        # lock would then stay held.
+        lease._native.work = hold.work
+        hold.lease, hold.was_granted, hold.caller.failed_at = lease, True, None
+        cell.hold, owners.sole = hold, None if owners.is_shared else hold
+        acquired[lock._key] = entry
         return True
 
     def _resolve_timeout(
@@ -425,56 +363,43 @@ class DistributedLock:
         return True
 
     def release(self) -> bool:
-        """Releases the lock that this thread acquired.
+        """Releases the caller's lock, or that of another thread if there is no doubt about it.
 
         Returns:
             True.
 
         Raises:
-            NotHeldError: This thread holds nothing. Another thread's lock stays as it is.
+            NotHeldError: The caller holds nothing. Another caller's lock stays as it is.
             LockLostError: The lease was lost before.
             UnavailableError: The server did not confirm the release. It is retried in the
                 background until the lease ends.
         """
-        cell = (
-            self._lease_cell if self._has_tried else self._find_orphaned_cell() or self._lease_cell
-        )
-        lease = cell.lease or self._require_lease("release once")
-        cell.lease = None
-        _release(lease)
+        lease = self._owners.take_for_release(self._current_lock()._key, _calling_generator())
+        if lease is None:
+            raise NotHeldError(
+                f"lock {self.lock_name!r}: this thread does not hold it; release once, after an "
+                "acquire() that has succeeded. To release in another thread, give each caller a "
+                "DistributedLock of its own",
+                lock=self.lock_name,
+            )
+        lease._release_at_scope_end()
         return True
-
-    def _find_orphaned_cell(self) -> _ThreadCell | _LeaseCell | None:
-        """Returns the cell of a lease that the caller acquired through a since discarded object.
-
-        Only an object that has never tried to acquire may release that lease. Otherwise, a
-        `finally: release()` after a timeout would release the lock of an outer caller.
-        """
-        key = self._current_lock()._key
-        if (entry := _acquired.get(key)) is None:
-            return None
-        _, owner, cells = entry
-        cell, is_shared = cells.for_caller(), not (self._thread_local or cells._thread_local)
-        if owner() is not None or not (is_shared or cell.caller_id == current_caller()):
-            return None
-        if len(_released_by_new_object) >= _MAX_REMEMBERED_LOCKS:
-            _released_by_new_object.clear()
-        _released_by_new_object.add(key)
-        return cell
 
     def __enter__(self) -> Self:
         """Acquires the lock, as `acquire()`."""
         frame, inside = sys._getframe().f_back, self._entries
         frame_info = FrameInfo(frame) if NO_GIL else None
         cell, block = self._lease_cell, _BlockLease()
-        key, before = id(block), cell.lease
+        key, before, caller_id = id(block), cell.hold, None
         self.acquire()
         # Call no function from here on: Python may raise KeyboardInterrupt after any call, and the
         # lock would then stay held.
-        if cell.lease is not before:
-            block.lease, block.caller_id = cell.lease, cell.caller_id
+        if (hold := cell.hold) is not before and hold is not None:
+            # The block ends its own lease, so another thread's `release()` is not meant for it.
+            hold.is_of_block, self._owners.sole = True, None
+            block.hold, block.lease, caller_id = hold, hold.lease, hold.caller.id
         # The lock is exclusive, so its few entries need no index.
-        inside[key] = frame, block, frame_info, block.caller_id, None
+        inside[key] = frame, block, frame_info, caller_id, None
         return self
 
     @_native.Leaving
@@ -504,19 +429,21 @@ class DistributedLock:
 
     def _release_block(self, block: _BlockLease) -> None:
         """Releases the lease of a `with` block, or the one that the block acquired in its place."""
-        cell = self._lease_cell
-        if cell.lease is block.lease or self._was_reacquired(cell, block):
+        hold = self._lease_cell.hold
+        is_current = hold is block.hold and (hold is None or hold.lease is not None)
+        if is_current or self._was_reacquired(hold, block):
             self.release()
-        elif block.lease is not None:
-            _release(block.lease)
+        elif block.hold is not None and (lease := block.hold.take_lease()) is not None:
+            lease._release_at_scope_end()
 
-    def _was_reacquired(self, cell: _ThreadCell | _LeaseCell, block: _BlockLease) -> bool:
+    def _was_reacquired(self, hold: Hold | None, block: _BlockLease) -> bool:
         """Whether the body of a `with` has released the lock and acquired it again."""
-        others = [entry[1].lease for entry in self._entries.copy().values()]
         return (
-            cell.lease is not None
-            and cell.caller_id == block.caller_id
-            and cell.lease not in others
+            hold is not None
+            and hold.lease is not None
+            and block.hold is not None
+            and hold.caller.id == block.hold.caller.id
+            and hold not in [entry[1].hold for entry in self._entries.copy().values()]
         )
 
     if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.

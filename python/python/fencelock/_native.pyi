@@ -11,6 +11,7 @@ __all__ = [
     "CredentialsRequest",
     "Entering",
     "FencedFile",
+    "ForgottenLease",
     "Lease",
     "LeaseSet",
     "Leaving",
@@ -299,6 +300,14 @@ class Lease:
     # Write-only: sets `has_reached_caller` on this lease and the given ones, in one
     # uninterruptible step.
     has_reached_caller_with: list[Lease]
+    # The work that acquired the lease. If a held lease is dropped, the hook `report_end_of_work`
+    # gets this value, unless it is None, and a `ForgottenLease`.
+    work: object
+
+@final
+class ForgottenLease:
+    def awaits_end_of_work(self) -> bool: ...
+    def end_work(self) -> None: ...
 
 @final
 class Port:
@@ -347,7 +356,13 @@ def use_errors(
     by_code: dict[int, type[FencelockError]], reasons: dict[str, LossReason], /
 ) -> None: ...
 def use_hook(
-    name: Literal["check_wait", "end_wait", "refuse_behind_interrupted", "start_credentials_call"],
+    name: Literal[
+        "check_wait",
+        "end_wait",
+        "refuse_behind_interrupted",
+        "report_end_of_work",
+        "start_credentials_call",
+    ],
     function: Callable[..., None],
     /,
 ) -> None: ...

@@ -92,7 +92,8 @@ def take(lock: Lock, limit: float | None, caller_id: CallerId | None) -> Lease:
 
 def _take_new(lock: Lock, limit: float | None, caller_id: CallerId | None) -> Lease:
     """Like `take`, but never returns a lease that a transaction keeps."""
-    if lock._options.linger is not None and (lease := lock._take_lingering(caller_id)) is not None:
+    may_linger = lock._options.linger is not None and limit != 0
+    if may_linger and (lease := lock._take_lingering(caller_id)) is not None:
         return lease
     if _events.started_generation != _native.fork_generation():
         _events.start()

@@ -29,9 +29,10 @@ class Lease(LeaseBase):
 
     Any thread may call the methods. A `with` releases the lease at its end.
 
-    A lease that is garbage-collected while held is *not* released, as its work may go on. It is
-    renewed until its client is closed or the program ends, and a `ResourceWarning` and the log name
-    the lock. With `renew=False`, it expires.
+    A lease that is garbage-collected while held is *not* released, as its work may go on, and a
+    `ResourceWarning` and the log name the lock. It is renewed until its client is closed. But the
+    lease of a waiting `acquire` is left to expire once the thread, task or Django request that
+    called it has ended, or its own client waits for the lock. With `renew=False`, it expires.
 
     Examples:
         >>> import fencelock

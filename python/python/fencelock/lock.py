@@ -22,6 +22,7 @@ from fencelock._scopes._tracking import (
     current_caller,
     this_thread,
 )
+from fencelock._scopes._work import current_work
 from fencelock.errors import LockLostError
 from fencelock.lease import Lease, exit_scope
 
@@ -76,7 +77,7 @@ class Lock(LockBase[Lease]):
                 instead.
 
         Returns:
-            The lease. Keep it: a discarded lease stays held until its client is closed.
+            The lease. Keep it until its release: `Lease` says what becomes of a discarded one.
 
         Raises:
             AcquireTimeoutError: The wait timed out while another client still held the lock.
@@ -98,6 +99,7 @@ class Lock(LockBase[Lease]):
         if refused:
             _hints.reject_keywords("acquire()", self._name, refused, _hints.LOCK_ACQUIRE)
         lease = self._take(None if timeout is None else timeout_seconds(timeout), None)
+        lease._native.work = current_work()
         # `_acquire` is inlined here to save a call.
         lease._native.has_reached_caller = True
         return lease

@@ -34,6 +34,7 @@ from fencelock._scopes._commits import CommitGuard
 from fencelock._scopes._entries import Entries, FrameInfo
 from fencelock._scopes._held_sets import HeldSet, LossNotice
 from fencelock._scopes._tracking import begin_set_scope, check_not_nested, current_caller
+from fencelock._scopes._work import Work, current_work
 from fencelock._secrets import hiding_passwords
 from fencelock._transactions import _kept
 from fencelock.errors import ClosedError, InvalidArgumentError, LockLostError
@@ -86,13 +87,16 @@ class LocksBase[LockT: LockBase[Any]]:
         for lock in self._locks:
             check_not_nested(lock._key, has_timeout=has_timeout)
 
-    def _all_leases[LeaseT: LeaseBase](self, first: LeaseT) -> list[LeaseT]:
+    def _all_leases[LeaseT: LeaseBase](self, first: LeaseT, work: Work | None) -> list[LeaseT]:
         """Returns `first`, followed by the leases of the other locks that it carries."""
         leases = [first]
         for lock in self._locks[1:]:
             native = first._native.take_other()
             if native is not None:
                 leases.append(lock._wrap_lease(native, None))
+        if work is not None:
+            for lease in leases:
+                lease._native.work = work
         return leases
 
     def _not_lent(self, lent: Mapping[int, LeaseBase]) -> list[LockT]:
@@ -258,17 +262,18 @@ class Locks(LocksBase[Lock]):
             FencelockError: The same errors as `Lock.acquire`. The error names the lock that was
                 taken, and no lock is held.
         """
-        return self._acquire(timeout_seconds(timeout))
+        return self._acquire(timeout_seconds(timeout), current_work())
 
-    def _acquire(self, limit: float | None) -> Leases:
+    def _acquire(self, limit: float | None, work: Work | None = None) -> Leases:
         if _kept.finders:
             with _kept.lending(self._locks) as lent:
                 if lent:
                     rest = self._not_lent(lent)
-                    return Leases(self._in_order(lent, Locks(rest)._acquire(limit) if rest else ()))
+                    others = Locks(rest)._acquire(limit, work) if rest else ()
+                    return Leases(self._in_order(lent, others))
         if limit != 0:
             self._check_not_nested(has_timeout=limit is not None)
-        return self._hand_over(self._first._take(limit, None))
+        return self._hand_over(self._first._take(limit, None), work)
 
     def try_acquire(self) -> Leases | None:
         """Acquires all locks if they are free at this moment.
@@ -290,9 +295,9 @@ class Locks(LocksBase[Lock]):
         first = self._first._try_take(None, None)
         return None if first is None else self._hand_over(first)
 
-    def _hand_over(self, first: Lease) -> Leases:
+    def _hand_over(self, first: Lease, work: Work | None = None) -> Leases:
         """Collects the leases of all locks, and makes the caller their owner."""
-        leases = self._all_leases(first)
+        leases = self._all_leases(first, work)
         result, natives = Leases(leases), [lease._native for lease in leases[1:]]
         # Hand all leases to the caller in one step, for the reason given in `Lock._acquire`.
         first._native.has_reached_caller_with = natives

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from fencelock._frameworks import (  # noqa: F401
         _anyio,
         _django,
+        _django_requests,
         _executors,
         _sqlalchemy,
         _sqlalchemy_orm,
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
 
 _HOOKS: Final = {
     "_django": {"django.db.backends.base.base"},
+    "_django_requests": {"django.core.signals"},
     "_sqlalchemy": {"sqlalchemy"},
     "_sqlalchemy_orm": {"sqlalchemy.orm"},
     "_anyio": {"anyio.to_thread", "sqlalchemy"},

@@ -9,7 +9,7 @@ from __future__ import annotations
 import inspect
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
 from weakref import ref
@@ -51,6 +51,10 @@ Threads and tasks started inside a scope inherit it, but have another `CallerId`
 enter generators on a worker thread in a separate context, so that thread's next job is not inside
 the scope. A scope ends with its lease, with the release of its set, or by `end_scope`.
 """
+
+
+before_own_wait: dict[LockKey, Callable[[], object]] = {}
+"""For the lock of each discarded `DistributedLock`, what to call before its thread waits for it."""
 
 
 def begin_scope(lease: LeaseBase, caller_id: CallerId) -> None:
@@ -123,6 +127,8 @@ def check_not_nested(key: LockKey, *, has_timeout: bool) -> None:
     # Look at the scopes only if needed, as there may be many.
     if not this_thread.leases.has_held(key):
         return
+    if (give_up_lease := before_own_wait.get(key)) is not None:
+        give_up_lease()
     for lease in enclosing_leases(key):
         if lease._is_held_indefinitely() and not _can_end_elsewhere(lease):
             reads = lease._lock.shared

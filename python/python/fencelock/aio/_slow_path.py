@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from fencelock._api import _streams
 from fencelock._scopes._tracking import CallerId, begin_scope, check_not_nested, this_thread
 from fencelock._slow_path import is_needed as is_needed
-from fencelock._transactions import _holds, _kept
+from fencelock._transactions import _kept
 from fencelock.aio._port import run_operation
 from fencelock.errors import WouldDeadlockError
 
@@ -35,20 +35,10 @@ async def acquire(lock: Lock, limit: float | None, caller_id: CallerId | None) -
     return lease
 
 
-async def acquire_for(lock: Lock, request: _holds.Request, limit: float | None) -> Lease:
-    """Acquires on behalf of the task that has called `Lock.acquire`, for SQLAlchemy's hooks.
-
-    Another task may run this coroutine, such as one that `gather` has made.
-    """
-    lease = await lock._acquire(limit, None)
-    if lease._hold is not None:
-        lease._hold.pass_to(request)
-    return lease
-
-
 async def _acquire_new(lock: Lock, limit: float | None, caller_id: CallerId | None) -> Lease:
     """Like `acquire`, but never returns a lease that a transaction keeps."""
-    if lock._options.linger is not None and (lease := lock._take_lingering(caller_id)) is not None:
+    may_linger = lock._options.linger is not None and limit != 0
+    if may_linger and (lease := lock._take_lingering(caller_id)) is not None:
         return lease
     if limit != 0 and this_thread.leases.by_lock.get(lock._key):
         try:

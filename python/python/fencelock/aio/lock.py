@@ -32,6 +32,7 @@ from fencelock._scopes._tracking import (
     current_caller,
     this_thread,
 )
+from fencelock._scopes._work import Work, current_work
 from fencelock._transactions import _holds
 from fencelock.aio import _slow_path, _unbounded
 from fencelock.aio._entering import Entering
@@ -131,7 +132,7 @@ class Lock(LockBase[Lease]):
                 instead.
 
         Returns:
-            The lease. Keep it: a discarded lease stays held until its client is closed.
+            The lease. Keep it until its release: `Lease` says what becomes of a discarded one.
 
         Raises:
             AcquireTimeoutError: The wait timed out while another client still held the lock.
@@ -150,9 +151,21 @@ class Lock(LockBase[Lease]):
         if refused:
             _hints.reject_keywords("acquire()", self._name, refused, _hints.LOCK_ACQUIRE)
         limit = None if timeout is None else timeout_seconds(timeout)
-        if _holds.is_enabled:
-            return Entering(_slow_path.acquire_for(self, _holds.begin_request(), limit))
-        return Entering(self._acquire(limit, None))
+        request = _holds.begin_request() if _holds.is_enabled else None
+        return Entering(self._acquire_for(current_work(), request, limit))
+
+    async def _acquire_for(
+        self, work: Work | None, request: _holds.Request | None, limit: float | None
+    ) -> Lease:
+        """Acquires on behalf of the task that has called `acquire`.
+
+        Another task may run this coroutine, such as one that `gather` has made.
+        """
+        lease = await self._acquire(limit, None)
+        lease._native.work = work
+        if request is not None and lease._hold is not None:
+            lease._hold.pass_to(request)
+        return lease
 
     # The fast path of `async with`, which avoids creating a coroutine. `_spans` disables it, so
     # that every acquire passes through `_acquire`.
@@ -289,4 +302,4 @@ class Lock(LockBase[Lease]):
 
 
 # Python shows this name in its "coroutine was never awaited" warning.
-Lock._acquire.__qualname__ = Lock.acquire.__qualname__
+Lock._acquire_for.__qualname__ = Lock.acquire.__qualname__

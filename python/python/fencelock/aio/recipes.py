@@ -19,6 +19,7 @@ from fencelock._scopes._commits import CommitGuard
 from fencelock._scopes._entries import Entries, FrameInfo, find_with_frame
 from fencelock._scopes._held_sets import LossNotice
 from fencelock._scopes._tracking import CallerId, begin_set_scope, current_caller
+from fencelock._scopes._work import Work, current_work
 from fencelock._transactions import _kept
 from fencelock.aio import lease as _lease
 from fencelock.aio._cancel_on_loss import CancelOnLoss, cancel_on_loss, cancels_on_loss
@@ -187,18 +188,18 @@ class Locks(LocksBase[Lock]):
             FencelockError: The same errors as `Lock.acquire`. The error names the lock that was
                 taken, and no lock is held.
         """
-        return Entering(self._acquire(timeout_seconds(timeout)))
+        return Entering(self._acquire(timeout_seconds(timeout), current_work()))
 
-    async def _acquire(self, limit: float | None) -> Leases:
+    async def _acquire(self, limit: float | None, work: Work | None = None) -> Leases:
         if _kept.finders:
             with _kept.lending(self._locks) as lent:
                 if lent:
                     rest = self._not_lent(lent)
-                    others = await Locks(rest)._acquire(limit) if rest else ()
+                    others = await Locks(rest)._acquire(limit, work) if rest else ()
                     return Leases(self._in_order(lent, others))
         if limit != 0:
             self._check_not_nested(has_timeout=True)
-        return Leases(self._all_leases(await self._first._acquire(limit, None)))
+        return Leases(self._all_leases(await self._first._acquire(limit, None), work))
 
     async def try_acquire(self) -> Leases | None:
         """Acquires all locks if they are free at this moment.
@@ -218,7 +219,7 @@ class Locks(LocksBase[Lock]):
                     _kept.give_back(lent.values())
                     return None
         first = await self._first.try_acquire()
-        return None if first is None else Leases(self._all_leases(first))
+        return None if first is None else Leases(self._all_leases(first, None))
 
     async def __aenter__(self) -> Leases:
         """Acquires all locks, and waits as `acquire()` without a timeout does.

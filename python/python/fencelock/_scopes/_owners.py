@@ -1,0 +1,255 @@
+"""Decides whose lease the `release()` of a `DistributedLock` ends.
+
+A release must never free another caller's lease, as after the releaser's own acquire has timed
+out. So it ends the first of these that exists:
+
+1. The lease that the calling generator or coroutine acquired, in whichever thread it runs now.
+2. None, if the caller's own last acquire has failed.
+3. The lease that the calling thread or greenlet acquired.
+4. The object's only lease, if the object has never had two callers at a time. A caller counts from
+   its first acquire until another caller releases its lease.
+"""
+
+from __future__ import annotations
+
+import sys
+import threading
+from contextvars import ContextVar
+from functools import partial
+from typing import TYPE_CHECKING, Final
+from weakref import WeakKeyDictionary, ref
+
+from fencelock._process import _events, _greenlets
+from fencelock._scopes import _work
+from fencelock._scopes._tracking import CallerId, before_own_wait, current_caller
+
+if TYPE_CHECKING:
+    from fencelock._process._leases import LockKey
+    from fencelock.lease import Lease
+
+
+class _Caller:
+    """A thread, task or greenlet in one context. A pool runs each request in another context."""
+
+    __slots__ = ("failed_at", "id")
+
+    def __init__(self, caller_id: CallerId) -> None:
+        self.id = caller_id
+        # The `Owners.identity` of the last acquire, unless that has succeeded.
+        self.failed_at: object = None
+
+
+_caller: ContextVar[_Caller | None] = ContextVar("fencelock.caller", default=None)
+
+
+def _this_caller() -> _Caller:
+    caller, caller_id = _caller.get(), current_caller()
+    # A new task or thread may have inherited the variable.
+    if caller is None or caller.id != caller_id:
+        _caller.set(caller := _Caller(caller_id))
+    return caller
+
+
+class Hold:
+    """One call of `acquire`, and its lease from the grant until the release."""
+
+    __slots__ = (
+        "__weakref__",
+        "caller",
+        "is_of_block",
+        "key",
+        "lease",
+        "waits",
+        "was_granted",
+        "work",
+    )
+
+    def __init__(self, key: LockKey, *, waits: bool) -> None:
+        self.key = key
+        self.waits = waits
+        self.caller = _this_caller()
+        self.work = _work.current_work(self.caller.id)
+        self.lease: Lease | None = None
+        self.was_granted = False
+        self.is_of_block = False
+
+    def is_held(self) -> bool:
+        """Whether the lease is held at this moment."""
+        return (lease := self.lease) is not None and lease.is_held()
+
+    def take_lease(self) -> Lease | None:
+        """Ends the hold, and returns its lease."""
+        # If this lease was lost, the entry may belong to a later holder.
+        if (entry := acquired.get(self.key)) is not None and entry[0]() is self:
+            acquired.pop(self.key, None)
+            before_own_wait.pop(self.key, None)
+        lease, self.lease = self.lease, None
+        return lease
+
+    awaits_end_of_work = is_held
+
+    def end_work(self) -> None:
+        """Drops the lease of a discarded object. It expires, unless the program refers to it."""
+        if (lease := self.take_lease()) is not None:
+            lease._native.work = _work.ENDED
+
+
+class Cell:
+    """Stores the last hold of one greenlet, or that which all threads share."""
+
+    hold: Hold | None = None
+
+    @property
+    def lease(self) -> Lease | None:
+        """The hold's lease, until its release."""
+        return None if self.hold is None else self.hold.lease
+
+
+class _ThreadCell(threading.local, Cell):
+    """A `Cell` with a separate hold for each thread."""
+
+
+class Cells:
+    """The cells of one `DistributedLock`. Each is dropped with its thread or greenlet."""
+
+    __slots__ = ("_greenlet_cells", "_thread_cell", "thread_local")
+
+    def __init__(self, thread_local: bool) -> None:
+        self.thread_local = thread_local
+        self._thread_cell = _ThreadCell() if thread_local else Cell()
+        self._greenlet_cells: WeakKeyDictionary[object, Cell] = WeakKeyDictionary()
+
+    def for_caller(self) -> Cell:
+        """Returns the cell of the calling thread or greenlet."""
+        greenlet = _greenlets.current_greenlet() if self.thread_local else None
+        if greenlet is None:
+            return self._thread_cell
+        return self._greenlet_cells.setdefault(greenlet, Cell())
+
+
+type Entry = tuple[ref[Hold], ref[Owners], Cells]
+
+acquired: dict[LockKey, Entry] = {}
+"""For each held lock: its hold, its object's owners, and the cells. Those keep the lease alive if
+the program discards the object, so that a new object can release it.
+"""
+
+_released_by_new_object: set[LockKey] = set()
+"""The locks that the program has released through a new object. Discarding their objects is no
+mistake, so it is not logged again.
+"""
+
+_MAX_REMEMBERED_LOCKS: Final = 1024
+"""`_released_by_new_object` is emptied at this size, as each lock may have another name."""
+
+
+class Owners:
+    """The callers of one `DistributedLock`, and their holds. It is dropped with that object.
+
+    Attributes:
+        cells: The hold of each thread and greenlet.
+        identity: Stands for this object where a reference must not keep its leases alive.
+        is_shared: Whether the object has ever had two callers at a time.
+        sole: The hold that any thread may release, if there is one.
+    """
+
+    __slots__ = (
+        "__weakref__",
+        "_by_generator",
+        "_callers",
+        "_has_tried",
+        "cells",
+        "identity",
+        "is_shared",
+        "sole",
+    )
+
+    def __init__(self, thread_local: bool) -> None:
+        self.cells = Cells(thread_local)
+        self.identity = object()
+        self.is_shared = False
+        self.sole: Hold | None = None
+        self._by_generator: WeakKeyDictionary[object, Hold] | None = None
+        self._callers: set[_Caller] = set()
+        self._has_tried = False
+
+    def begin_acquire(self, hold: Hold, generator: object) -> Entry:
+        """Notes a call of `acquire`. Returns its entry for `acquired`, to add after the grant."""
+        self._has_tried = True
+        hold.caller.failed_at = self.identity
+        if not self.is_shared:
+            self._callers.add(hold.caller)
+            if len(self._callers) > 1:
+                self.is_shared, self.sole = True, None
+        if generator is not None:
+            if self._by_generator is None:
+                self._by_generator = WeakKeyDictionary()
+            if not self._by_generator.setdefault(generator, hold).is_held():
+                self._by_generator[generator] = hold
+        return ref(hold), ref(self, partial(_handle_discard, hold.key)), self.cells
+
+    def take_for_release(self, key: LockKey, generator: object) -> Lease | None:
+        """Ends the hold that the caller's `release()` is meant for, and returns its lease."""
+        if not self._has_tried:
+            # After an acquire of its own, the caller's `finally` could release an outer caller's.
+            hold = self._find_discarded(key)
+        elif self.cells.thread_local:
+            caller = _this_caller()
+            hold = self._find_own(caller, generator)
+            caller.failed_at = None
+            if hold is not None and hold.caller is not caller and not hold.is_of_block:
+                self._callers.discard(hold.caller)
+        else:
+            hold = self.cells.for_caller().hold
+        return None if hold is None else hold.take_lease()
+
+    def _find_own(self, caller: _Caller, generator: object) -> Hold | None:
+        has_failed = caller.failed_at is self.identity
+        if generator is not None and self._by_generator is not None:
+            own = self._by_generator.pop(generator, None)
+            if own is not None and own.lease is not None:
+                return own
+            has_failed |= own is not None and not own.was_granted
+        for hold in (self.cells.for_caller().hold, None if self.is_shared else self.sole):
+            if hold is not None and hold.lease is not None:
+                return None if has_failed and hold.caller is not caller else hold
+        return None
+
+    def _find_discarded(self, key: LockKey) -> Hold | None:
+        """Returns the hold that the caller has through an object that was since discarded."""
+        if (entry := acquired.get(key)) is None or entry[1]() is not None:
+            return None
+        hold, is_shared = entry[0](), not (self.cells.thread_local or entry[2].thread_local)
+        if hold is None or not (is_shared or hold.caller.id == current_caller()):
+            return None
+        if len(_released_by_new_object) >= _MAX_REMEMBERED_LOCKS:
+            _released_by_new_object.clear()
+        _released_by_new_object.add(key)
+        return hold
+
+
+def _handle_discard(key: LockKey, discarded: ref[Owners]) -> None:
+    """Handles a discarded object that has left its lock held, usually by a missed `release()`."""
+    # The exit of the process discards every object, and releases its lease.
+    if sys.is_finalizing() or (entry := acquired.get(key)) is None or entry[1] is not discarded:
+        return
+    if (hold := entry[0]()) is None or (lease := hold.lease) is None or not lease.is_held():
+        acquired.pop(key, None)
+        return
+    if key not in _released_by_new_object:
+        _events.logger.warning(
+            "lock %r: its DistributedLock was discarded without release(), so the lock stays held "
+            "for now; use `with`, or keep the object and release it in a `finally`",
+            lease.name,
+            extra=_events.log_extra(lease.name, fence=lease.fence),
+        )
+    if hold.waits:
+        before_own_wait[key] = partial(_give_up_if_own, entry[0])
+        if hold.work is not None:
+            _work.report_end(hold.work, hold)
+
+
+def _give_up_if_own(weak: ref[Hold]) -> None:
+    """Drops a discarded object's lease if the caller has acquired it, and now waits for it."""
+    if (hold := weak()) is not None and hold.caller.id == current_caller():
+        hold.end_work()
