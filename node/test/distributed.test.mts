@@ -170,6 +170,13 @@ test("a timeout and its release need no global that test frameworks replace or r
     assert.equal(result.output, "AcquireTimeoutError\ntrue\n", result.errors);
 });
 
+test("maxHold frees the lock", async () => {
+    const lock = new DistributedLock("max-hold", { client, ttl: LONG_TTL, maxHold: 500 });
+    await lock.acquire();
+    await using _next = await client.lock("max-hold").acquire({ timeout: HANG_LIMIT });
+    await assert.rejects(lock.release(), { name: "LockLostError", reason: "max_hold" });
+});
+
 for (const [kind, lock, warning] of [
     ["a shared object", "shared", /^lock "missed": the function that acquired it has ended without release\(\)/],
     ["an object of its own", "create()", /discarded without release/],

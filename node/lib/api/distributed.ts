@@ -24,7 +24,16 @@ import { historyLifetime, lastStep, recordAcquire, recordRelease, type Step, vis
 import { Client, URL_VARIABLE } from "./client.js";
 import type { Lease } from "./lease.js";
 import type { Lock } from "./lock.js";
-import { checkMs, checkName, checkOptions, checkText, checkUrl, refuseWork, unrunWorkError } from "./options.js";
+import {
+    checkLimit,
+    checkMs,
+    checkName,
+    checkOptions,
+    checkText,
+    checkUrl,
+    refuseWork,
+    unrunWorkError,
+} from "./options.js";
 import { clientFor, clientOf } from "./shared-clients.js";
 
 const DEFAULT_URL = "redis://localhost:6379/0";
@@ -65,6 +74,8 @@ export interface DistributedLockOptions {
     ttl?: number | undefined;
     /** The longest wait of `acquire` in ms; 0 makes one attempt. Default 12000. */
     timeout?: number | undefined;
+    /** The longest time in ms that the lock is held. Then the lease is lost, and the lock is free. Default: no limit. */
+    maxHold?: number | undefined;
     /** A description of the holder that `inspect` and `fencelock show` report, at most 128 bytes. Default: host and process id. */
     label?: string | undefined;
 }
@@ -72,6 +83,7 @@ export interface DistributedLockOptions {
 const OPTIONS = {
     timeout: checkMs,
     ttl: checkMs,
+    maxHold: checkLimit,
     url: checkUrl,
     label: checkText,
     client(value: unknown) {
@@ -106,8 +118,8 @@ const HINTS = { acquireTimeout: "give timeout for how many ms to wait", lockTime
  * | in the function that called `acquire()` | fails. Within one TTL of that failure, fencelock stops renewing the lease, and aborts the lease's `signal`. The lock then expires within one more TTL |
  *
  * **If you forget to call `release()`**, fencelock logs a warning. The warning appears at a garbage collection, after every
- * function that could release the lock has ended. An unreleased lease is renewed until the process ends, or the client that you
- * have given is closed.
+ * function that could release the lock has ended. The lease of a garbage-collected object is left to expire once this process waits
+ * for the lock with the same client. Otherwise it is renewed until `maxHold`, the end of the process, or the close of its client.
  *
  * @example
  * ```ts
@@ -159,7 +171,7 @@ export class DistributedLock {
             });
         }
         checkOptions(options, OPTIONS, `DistributedLock(${quoted(name)})`, HINTS);
-        const { url, client, label, ttl = DEFAULT_TTL, timeout = DEFAULT_TIMEOUT } = options;
+        const { url, client, label, maxHold, ttl = DEFAULT_TTL, timeout = DEFAULT_TIMEOUT } = options;
         if (url !== undefined && client !== undefined) {
             throw new InvalidArgumentError(`${lock}: both url and client are given; give one`, { lock: name });
         }
@@ -169,9 +181,9 @@ export class DistributedLock {
         const given = own ?? (url === undefined ? undefined : clientFor(url));
         this.#databaseCheck = isRedisClient(client) ? databaseCheckOf(client, own as Client) : undefined;
         // Settings are often loaded after the modules, so the first acquire reads the environment.
-        this.#createLock = () => (given ?? clientFor(urlFromEnvironment())).lock(name, { ttl, label });
+        this.#createLock = () => (given ?? clientFor(urlFromEnvironment())).lock(name, { ttl, label, maxHold });
         // Creating a lock validates the name and the options now, rather than at the first acquire.
-        (given ?? clientFor(DEFAULT_URL)).lock(name, { ttl, label });
+        (given ?? clientFor(DEFAULT_URL)).lock(name, { ttl, label, maxHold });
     }
 
     /** The lease of the calling function, for `fence`, `isHeld()` and `signal`; `null` if it holds nothing. */

@@ -357,8 +357,8 @@ export function checkMs(value: unknown, what: string, withoutIt = "the default")
     }
 }
 
-/** Like `checkMs`, for an option whose default is no limit. */
-function checkLimit(value: unknown, what: string): void {
+/** Like `checkMs`, for an option whose default is no limit. @internal */
+export function checkLimit(value: unknown, what: string): void {
     checkMs(value, what, "no limit");
 }
 
