@@ -1,9 +1,5 @@
 import assert from "node:assert/strict";
-import { once } from "node:events";
-import { createServer, get } from "node:http";
-import type { AddressInfo } from "node:net";
 import { PassThrough, Readable, Writable } from "node:stream";
-import { pipeline } from "node:stream/promises";
 import { test } from "node:test";
 import {
     AcquireTimeoutError,
@@ -402,7 +398,7 @@ test("a job that a call would not run is refused, and does not count as done", a
     assert.equal(await client.every("generated", 3_600_000, () => 0), true);
 });
 
-test("work that would run after the release is refused", async () => {
+test("a returned generator is refused, and returned promises keep the lock", async () => {
     function* generator() {}
     const calls: ((body: () => unknown) => Promise<unknown>)[] = [
         (body) => client.lock("unfinished").using(body),
@@ -414,53 +410,32 @@ test("work that would run after the release is refused", async () => {
         for (const body of [generator, () => generator()]) {
             await assert.rejects(call(body), { name: "InvalidArgumentError", message: /generator/ });
         }
-        const cause = new Error("of the work");
-        let wasHeld = false;
+        const failure = new Error("of the work");
+        const held: boolean[] = [];
         const work = async (lease: unknown) => {
             await server.command("PING");
-            wasHeld = (lease as { isHeld(): boolean }).isHeld();
-            throw cause;
+            held.push((lease as Lease).isHeld());
         };
-        const unawaited = (lease?: unknown) => [lease].map(work);
-        await assert.rejects(call(unawaited), { name: "InvalidArgumentError", message: /Promise\.all/, cause });
-        assert.ok(wasHeld);
-        assert.ok(await call(() => [Promise.resolve("finished")]));
+        await assert.rejects(
+            call((lease?: unknown) => [Promise.reject(failure), work(lease)]),
+            failure,
+        );
+        assert.ok(await call((lease?: unknown) => [work(lease), "plain"]));
+        assert.deepEqual(held, [true, true]);
     }
 });
 
-test("a stream that would run after the release is refused", async () => {
-    async function* rows() {
-        yield await server.command("PING");
+test("a job that returns a stream is done", async () => {
+    const web = () => Readable.toWeb(Readable.from([Buffer.from("all")])) as ReadableStream;
+    const piped = () => new PassThrough().pipe(new Writable());
+    // winston's logger is an open `Transform`, and its methods return it.
+    const results = [() => new PassThrough(), piped, () => Readable.from(["all"]), web, () => new Response(web())];
+    for (const [index, result] of results.entries()) {
+        const name = `stream-${index}`;
+        assert.ok(await client.lock(name).using<unknown>(result));
+        for (const expected of [true, false]) {
+            assert.equal(await client.once(name, "monday", result), expected);
+            assert.equal(await client.every(name, 3_600_000, result), expected);
+        }
     }
-    const web = () => Readable.toWeb(Readable.from(rows())) as ReadableStream;
-    const piped = () => Readable.from(rows()).pipe(new Writable({ write: (_, __, done) => done() }));
-    const results = [piped, () => Readable.from(rows()), () => new PassThrough(), web, () => new Response(web())];
-    for (const result of results) {
-        await assert.rejects(client.lock("stream").using<unknown>(result), {
-            name: "InvalidArgumentError",
-            message: /pipeline/,
-        });
-        await assert.rejects(client.every("stream", 3_600_000, result), {
-            message: /pipeline/,
-        });
-    }
-});
-
-test("a finished body, and what another server sends, may be read after the release", async (t) => {
-    const http = createServer((_, response) => response.write("open")).listen(0, "127.0.0.1");
-    t.after(() => http.close().closeAllConnections());
-    await once(http, "listening");
-    const url = `http://127.0.0.1:${(http.address() as AddressInfo).port}`;
-    const lock = client.lock("no-stream");
-    assert.deepEqual(await (await lock.using(() => Response.json({ id: 7 }))).json(), { id: 7 });
-    assert.equal((await lock.using(() => new Response(null, { status: 204 }))).status, 204);
-    assert.deepEqual(await (await lock.using(() => new PassThrough({ encoding: "utf8" }).end("all"))).toArray(), [
-        "all",
-    ]);
-    const written = new Writable({ write: (_, __, done) => done() });
-    await lock.using(() => pipeline(Readable.from(["all"]), written).then(() => written));
-    await (await lock.using(() => fetch(url))).body?.cancel();
-    const message = await lock.using(async () => (await once(get(url), "response"))[0]);
-    (await lock.using(() => message.socket)).destroy();
-    message.on("error", () => undefined);
 });

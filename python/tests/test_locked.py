@@ -124,40 +124,51 @@ def test_an_async_def_behind_a_plain_decorator_never_runs_unlocked(
     assert asyncio.run(main()) == name
 
 
-@pytest.mark.parametrize(
-    "schedule",
-    [
-        asyncio.create_task,
-        lambda body: asyncio.run_coroutine_threadsafe(body, asyncio.get_running_loop()),
-    ],
-    ids=["task", "future"],
-)
 def test_a_scheduled_coroutine_is_refused_and_cancelled(
-    client: fencelock.Client, name: str, schedule: Any
+    client: fencelock.Client, name: str
 ) -> None:
     scheduled = []
 
     async def pay() -> None:
-        await asyncio.Event().wait()
+        pytest.fail("the body has run without the lock")
 
     @client.locked(name)
     @functools.wraps(pay)
     def start() -> Any:
-        scheduled.append(schedule(pay()))
+        scheduled.append(asyncio.create_task(pay()))
         return scheduled[0]
 
     async def main() -> None:
         with pytest.raises(TypeError, match="would run without the lock"):
             start()
         with pytest.raises(asyncio.CancelledError):
-            await asyncio.wait_for(asyncio.wrap_future(scheduled[0]), HANG_LIMIT)
+            await asyncio.wait_for(scheduled[0], HANG_LIMIT)
 
     asyncio.run(main())
 
 
-def test_a_future_of_a_pool_is_refused(client: fencelock.Client, name: str) -> None:
-    with ThreadPoolExecutor() as pool, pytest.raises(TypeError, match="wait for its result"):
-        client.locked(name)(lambda: pool.submit(int))()
+def test_a_result_that_may_have_run_is_returned(client: fencelock.Client, name: str) -> None:
+    class Model:
+        def __await__(self) -> Any: ...
+
+    async def pay() -> None: ...
+
+    def is_returned(result: object, wrapped: Any = lambda: None) -> bool:
+        return client.locked(name)(functools.wraps(wrapped)(lambda: result))() is result
+
+    async def main() -> None:
+        begun = (number for number in range(2))
+        next(begun)
+        await (finished := asyncio.create_task(pay()))
+        with ThreadPoolExecutor() as pool:
+            for result in (pool.submit(int), finished, begun, Model(), contextlib.nullcontext()):
+                assert is_returned(result)
+                assert is_returned(result, pay)
+        follow_up = asyncio.create_task(pay())
+        assert is_returned(follow_up)
+        await follow_up
+
+    asyncio.run(main())
 
 
 def test_a_generator_function_is_told_to_lock_inside(client: fencelock.Client) -> None:

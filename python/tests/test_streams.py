@@ -124,9 +124,12 @@ def test_flasks_response_holds_the_lock(
     wait_until_free(client)
 
 
+@each_decorator
 @pytest.mark.parametrize("rest", [None, (201,), ({"Content-Type": "text/csv"},)])
-def test_a_plain_lock_holds_for_flasks_bare_generator(client: fencelock.Client, rest: Any) -> None:
-    @client.lock("a", ttl=600)
+def test_flasks_bare_generator_holds_the_lock(
+    client: fencelock.Client, method: str, rest: Any
+) -> None:
+    @getattr(client, method)("a", ttl=600)  # type: ignore[untyped-decorator]
     def view() -> Any:
         return states(client) if rest is None else (states(client), *rest)
 
@@ -146,13 +149,6 @@ def test_closing_flasks_response_releases_the_lock(client: fencelock.Client, met
     served.close()
     wait_until_free(client)
     assert not list(rows)
-
-
-def test_a_generator_with_flasks_headers_is_refused(client: fencelock.Client) -> None:
-    view = client.locked("a")(lambda: (states(client), {"Content-Type": "text/csv"}))
-    with pytest.raises(TypeError, match="a streaming response"):
-        serve_by_flask(view)
-    assert len(view()) == 2, "outside a request, a tuple is no response"
 
 
 @pytest.mark.parametrize("respond", [StreamingHttpResponse, flask.Response])

@@ -329,10 +329,10 @@ export class Lock {
      *
      * @param options The options of {@link acquire}.
      * @param body The function to run under the lock.
-     * @returns The function's result.
+     * @returns The function's result. For an array of promises, the lock is held until all have settled, and a rejection is
+     *   thrown. A returned stream is read without the lock, so finish it in the function, as by `await pipeline(…)`.
      * @throws {LockLostError} The lease was lost.
-     * @throws {InvalidArgumentError} The function is a generator, or returns a generator, an unfinished stream, a `Response` with
-     *   such a stream, or an array of promises that it has not awaited. Their work would run after the release.
+     * @throws {InvalidArgumentError} The function is a generator or returns one, which would run after the release.
      * @throws The errors of {@link acquire} and of the function.
      */
     using<T>(options: AcquireOptions, body: Body<T>): Promise<T>;

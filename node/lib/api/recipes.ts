@@ -3,7 +3,7 @@
 import { InvalidArgumentError } from "../base/error.js";
 import type { Holder } from "../base/holder.js";
 import { type Body, runBodyWithAll } from "../scopes/scope.js";
-import { generatorError, isGeneratorFunction, refuseUnfinishedWork } from "../scopes/unfinished-work.js";
+import { finishWork, generatorError, isGeneratorFunction } from "../scopes/unfinished-work.js";
 import type { Lease } from "./lease.js";
 import { LeaseSet, type Leases } from "./leases.js";
 import { Lock } from "./lock.js";
@@ -216,7 +216,7 @@ export async function runIfDue(lock: Lock, job: Body<unknown>, signal?: AbortSig
 
 function runJob(lock: Lock, lease: Lease, job: Body<unknown>): Promise<boolean> {
     return lock.run(lease, async () => {
-        await refuseUnfinishedWork(await job(lease), lock.name);
+        await finishWork(await job(lease), lock.name);
         await lease.markDone();
         return true;
     });

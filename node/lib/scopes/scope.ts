@@ -5,7 +5,7 @@ import type { LeaseSet } from "../api/leases.js";
 import type { Lock } from "../api/lock.js";
 import { LockLostError } from "../base/error.js";
 import { awaitingFunctions } from "./async-stack.js";
-import { refuseUnfinishedWork } from "./unfinished-work.js";
+import { finishWork } from "./unfinished-work.js";
 
 /** A function that runs while a lock is held. */
 export type Body<T> = (lease: Lease) => T | PromiseLike<T>;
@@ -90,9 +90,9 @@ async function runInScope<T>(scope: Scope, held: Lease | LeaseSet, body: Body<T>
         // The event loop may have been blocked since the grant, and the body must not begin without the lock.
         held.check();
         outcome = await scope.run(body, scope.lease as Lease);
-        const check = refuseUnfinishedWork(outcome, held.name);
-        if (check !== undefined) {
-            await check;
+        const pending = finishWork(outcome, held.name);
+        if (pending !== undefined) {
+            await pending;
         }
     } catch (error) {
         leaveScope(scope);

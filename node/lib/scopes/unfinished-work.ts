@@ -1,9 +1,11 @@
 /**
- * Refuses a function of a `using` or a job whose work would run after the lock's release: a generator, or one that returns a
- * generator, an unfinished stream or an array of pending promises.
+ * Keeps the work of a `using` or a job from running after the lock's release: refuses a generator, and awaits an array of
+ * promises.
+ *
+ * No other result is refused, as an error after the work would make a caller repeat it. A stream, for example, may be a logger
+ * or a finished file.
  */
 
-import type { Duplex } from "node:stream";
 import { InvalidArgumentError } from "../base/error.js";
 import { quoted } from "../base/text.js";
 
@@ -29,87 +31,24 @@ export function generatorError(lock: string): InvalidArgumentError {
 /**
  * Checks the result of a function that has run under a lock.
  *
- * @returns `undefined` unless the result is an array with promises. The caller then awaits the check before the release.
- * @throws {InvalidArgumentError} The result is a generator or an unfinished stream, or has promises that are not fulfilled.
+ * @returns `undefined` unless the result is an array with promises. The caller then awaits the returned promise before the
+ *   release. It settles when all of them have, and rejects with the first one's error if any has failed.
+ * @throws {InvalidArgumentError} The result is a generator.
  * @internal
  */
-export function refuseUnfinishedWork(result: unknown, lock: string): Promise<void> | undefined {
+export function finishWork(result: unknown, lock: string): Promise<unknown> | undefined {
     const tag = tagOf(result);
     if (tag === "Generator" || tag === "AsyncGenerator") {
         throw generatorError(lock);
     }
-    const isStream = tag === "ReadableStream" || isProducing(result) || isPipedInto(result);
-    if (tag === "Response" ? hasStreamedBody(result as Response) : isStream) {
-        throw new InvalidArgumentError(
-            `lock ${quoted(lock)}: the function has returned a stream, which would run after the release; finish it in the ` +
-                "function, as by `await pipeline(stream, destination)`, or write `await using lease = await lock.acquire()` " +
-                "inside the stream's generator. If the stream needs no lock, create it after the call",
-            { lock },
-        );
+    if (!Array.isArray(result) || !result.some(isPromise)) {
+        return undefined;
     }
-    return Array.isArray(result) && result.some(isPromise) ? refusePending(result.filter(isPromise), lock) : undefined;
-}
-
-/**
- * Whether a value is a stream of Node that has yet to produce data. A socket or an HTTP message doesn't count, as its data is
- * produced by the peer.
- */
-function isProducing(value: unknown): boolean {
-    const stream = value as (Duplex & { _readableState?: { ended: boolean } }) | null | undefined;
-    // Only the private state shows that a stream has buffered all of its data.
-    return (
-        typeof stream === "object" &&
-        stream !== null &&
-        "_readableState" in stream &&
-        stream.readable &&
-        !(stream._readableState?.ended || stream.writableEnded || "remoteAddress" in stream || "httpVersion" in stream)
-    );
-}
-
-/**
- * Whether a value is the destination of a running `pipe`, as in `return source.pipe(destination)`. Until it ends, a pipe
- * listens for `unpipe` on its destination.
- */
-function isPipedInto(value: unknown): boolean {
-    const isWritable = typeof value === "object" && value !== null && "writableFinished" in value;
-    return isWritable && (value as Duplex).listenerCount?.("unpipe") > 0;
-}
-
-/**
- * Whether the body of a `Response` is an unread stream that the program has made. Every body is a `ReadableStream`, but those
- * that the runtime makes for a text, a blob or the result of `fetch` are byte streams.
- */
-function hasStreamedBody(response: Response): boolean {
-    // In Bun and Deno, even a text's body is no byte stream. The program's streams can't be recognized there, so all pass.
-    const isMade = response.url === "" && !response.bodyUsed && isByteStream(new Response("text").body);
-    return isMade && !response.body?.locked && !isByteStream(response.body);
-}
-
-function isByteStream(stream: ReadableStream | null): boolean {
-    try {
-        stream?.getReader({ mode: "byob" }).releaseLock();
-        return true;
-    } catch {
-        return false;
-    }
+    // `Promise.all` alone would end at the first failure, while the other work still needs the lock.
+    const promises = result.filter(isPromise);
+    return Promise.allSettled(promises).then(() => Promise.all(promises));
 }
 
 function isPromise(value: unknown): value is Promise<unknown> {
     return value instanceof Promise;
-}
-
-async function refusePending(promises: Promise<unknown>[], lock: string): Promise<void> {
-    let fulfilled = 0;
-    const outcomes = Promise.allSettled(promises.map((promise) => promise.then(() => fulfilled++)));
-    // The callbacks of promises that are already fulfilled run before this function resumes.
-    await undefined;
-    if (fulfilled < promises.length) {
-        // The work has begun and can't be stopped, so it keeps the lock until it ends.
-        const cause = (await outcomes).find((outcome) => outcome.status === "rejected")?.reason;
-        throw new InvalidArgumentError(
-            `lock ${quoted(lock)}: the function has returned an array of promises without awaiting them, and their work has run; ` +
-                "write `return await Promise.all(items.map(work))`",
-            { lock, cause },
-        );
-    }
 }

@@ -8,8 +8,8 @@ from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, cast
 
-from fencelock._api._streams import hold_for_response
-from fencelock._arguments._deferred import refuse_class, refuse_deferred_work
+from fencelock._api._streams import hold_for_response, hold_for_result
+from fencelock._arguments._deferred import is_flask_stream, refuse_class, refuse_deferred_work
 from fencelock._arguments._hints import as_decorator
 from fencelock._arguments._options import Duration, deferred_kind, timeout_seconds
 from fencelock._arguments._templates import LockName, name_function
@@ -119,8 +119,8 @@ def locked[**P, R](
                 finally:
                     _sync_lease.reset(token)
                 if result is not None:
-                    hold_for_response(result, lease, _sync_lease)
-            refuse_deferred_work(function, result, strict=True)
+                    result = hold_for_result(function, result, lease, _sync_lease)
+            refuse_deferred_work(function, result, strict=not is_flask_stream(result))
             return result
 
         return call

@@ -323,10 +323,10 @@ class Client(ClientBase):
             the function's hold ends there. In other frameworks, acquire the lock inside the
             generator, and set `max_hold`, as a disconnect can leave the generator suspended.
 
-            The lock doesn't cover a task or a future that the function starts. The synchronous
-            `client.locked` raises a `TypeError` if the function returns a task or a future. The
-            error doesn't stop a task that is already running. Django's `TemplateResponse` is
-            rendered after the lock is released.
+            The lock doesn't cover a task or a future that the function starts, even if the function
+            returns it. The synchronous `client.locked` raises a `TypeError` for a returned
+            coroutine or generator that has not begun, unless Flask streams it. Django's
+            `TemplateResponse` is rendered after the lock is released.
         """
         options["until_commit"] = until_commit
         return locked(lambda filled: self.lock(filled, **options), name, timeout)
@@ -518,7 +518,8 @@ class Client(ClientBase):
         Args:
             name: The job's name, which is also that of its lock. A decorator fills it from each
                 call's arguments, as `locked` does, and each name has its own schedule. Braces
-                around anything but a parameter stay, as in the hash tag `{billing}`.
+                around anything but a parameter stay, as in the hash tag `{billing}`. If such a
+                name has no parameter, a call with other arguments than the first is refused.
             period: The seconds from one run to the next: 1 s to 366 days. Kubernetes needs 5 s.
             job: A function. If it has a parameter, it gets the lease, for its fencing token.
             label: A description of the running host that `fencelock show` prints.

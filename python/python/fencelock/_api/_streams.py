@@ -167,7 +167,12 @@ def hold_for_response(
             _hold_in_starlette(response, _take_over(lease, current))
 
 
-def hold_for_result[T](function: Callable[..., object], result: T, lease: LeaseBase) -> T:
+def hold_for_result[T](
+    function: Callable[..., object],
+    result: T,
+    lease: LeaseBase,
+    current: ContextVar[Any] | None = None,
+) -> T:
     """Like `hold_for_response`, but also handles a plain generator that a Flask view returns.
 
     Returns what the decorator returns in place of `result`.
@@ -177,9 +182,9 @@ def hold_for_result[T](function: Callable[..., object], result: T, lease: LeaseB
     body = parts[0]
     # If `function` is itself a generator function, `refuse_deferred_work` refuses its result.
     if not is_flask_stream(body) or (not is_tuple and has_kind(function, "a generator function")):
-        hold_for_response(result, lease)
+        hold_for_response(result, lease, current)
     elif _has_work_left(body) and lease.is_held():
-        chunks = _take_over(lease, None).chunks(body)
+        chunks = _take_over(lease, current).chunks(body)
         return cast("T", (chunks, *parts[1:]) if is_tuple else chunks)
     return result
 

@@ -1,6 +1,9 @@
 """Detects a function that has returned its work instead of doing it under the lock.
 
 A plain decorator can hide an `async def` or a generator function, so only the result shows this.
+
+By then the function has run, and an error makes its caller repeat it. So only a result that has
+certainly not begun is refused. A future, for example, may stand for work that is done.
 """
 
 import inspect
@@ -8,13 +11,9 @@ import sys
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
-from typing import Any, Final, TypeGuard
-lazy import asyncio
-lazy from concurrent.futures import Future
+from typing import Any
 
 from fencelock._arguments._options import deferred_kind
-
-_BODY_TYPES: Final = (CoroutineType, GeneratorType, AsyncGeneratorType)
 
 
 def has_kind(function: Callable[..., object], *kinds: str) -> bool:
@@ -36,40 +35,39 @@ def refuse_class(function: object) -> None:
         )
 
 
-def _is_unstarted(generator: AsyncGeneratorType[Any, Any]) -> bool:
-    return inspect.getasyncgenstate(generator) == inspect.AGEN_CREATED
+def _is_unstarted(body: object) -> bool:
+    """Whether `body` is a coroutine or a generator that has not begun."""
+    if isinstance(body, CoroutineType):
+        return inspect.getcoroutinestate(body) == inspect.CORO_CREATED
+    if isinstance(body, GeneratorType):
+        return inspect.getgeneratorstate(body) == inspect.GEN_CREATED
+    return (
+        isinstance(body, AsyncGeneratorType)
+        and inspect.getasyncgenstate(body) == inspect.AGEN_CREATED
+    )
 
 
 def _is_own_body(function: Callable[..., object], result: object) -> bool:
     """Whether `result` surely is the body of `function`, which has not begun."""
-    if isinstance(result, CoroutineType):
-        return inspect.getcoroutinestate(result) == inspect.CORO_CREATED
-    if isinstance(result, GeneratorType):
-        is_new = inspect.getgeneratorstate(result) == inspect.GEN_CREATED
-        return is_new and has_kind(function, "a generator function")
-    return (
-        isinstance(result, AsyncGeneratorType)
-        and _is_unstarted(result)
-        and has_kind(function, "an async generator function")
+    kind = "a generator" if isinstance(result, GeneratorType) else "an async generator"
+    return _is_unstarted(result) and (
+        isinstance(result, CoroutineType) or has_kind(function, f"{kind} function")
     )
 
 
-def _is_future(result: object) -> TypeGuard[Future[object] | asyncio.Future[object]]:
-    # A program that has no futures need not import their modules.
-    modules = (sys.modules.get(name) for name in ("concurrent.futures", "asyncio"))
-    return any(isinstance(result, getattr(module, "Future", ())) for module in modules)
+def _is_task(result: object) -> bool:
+    # A program that has no tasks need not import asyncio.
+    return isinstance(result, getattr(sys.modules.get("asyncio"), "Task", ()))
 
 
-def _may_run_later(function: Callable[..., object], result: object) -> bool:
-    return (
-        isinstance(result, _BODY_TYPES)
-        or inspect.isawaitable(result)
-        or _is_future(result)
-        or (
-            isinstance(result, AbstractContextManager | AbstractAsyncContextManager)
-            and deferred_kind(inspect.unwrap(function)) is not None
-        )
-    )
+def _has_not_begun(function: Callable[..., object], result: Any) -> bool:  # noqa: ANN401
+    """Whether `result` is an unstarted body, or a task or context manager with `function`'s own."""
+    if _is_task(result):
+        return has_kind(function, "a coroutine function") and _is_unstarted(result.get_coro())
+    if isinstance(result, AbstractContextManager | AbstractAsyncContextManager):
+        # The results of `contextmanager` and `asynccontextmanager` keep their generator in `gen`.
+        return _is_own_body(function, inspect.getattr_static(result, "gen", None))
+    return _is_unstarted(result)
 
 
 def is_flask_stream(body: object) -> bool:
@@ -84,38 +82,33 @@ def refuse_unstarted_generator(result: object) -> None:
     Raises:
         TypeError: The result is refused.
     """
-    if isinstance(result, GeneratorType):
-        is_new = inspect.getgeneratorstate(result) == inspect.GEN_CREATED
-    else:
-        is_new = isinstance(result, AsyncGeneratorType) and _is_unstarted(result)
-    if is_new:
+    if _is_unstarted(result):
         raise TypeError(
             f"the job has returned {result!r}, which never ran; loop over it in the job"
         )
 
 
 def refuse_deferred_work(
-    function: Callable[..., object], result: object, *, strict: bool = False
+    function: Callable[..., object],
+    result: Any,  # noqa: ANN401
+    *,
+    strict: bool = False,
 ) -> None:
     """Refuses a result that is the function's own body, which would run after the release.
 
-    Programs may return a future, a task or some generator on purpose. Only `strict` refuses those.
+    Programs may return some other unstarted generator on purpose. Only `strict` refuses that, and
+    the function's own body inside a task or a context manager.
 
     Raises:
         TypeError: The result is refused.
     """
-    if strict and type(result) is tuple and result and is_flask_stream(result[0]):
-        result = result[0]
-    if not (_may_run_later if strict else _is_own_body)(function, result):
+    if not (_has_not_begun if strict else _is_own_body)(function, result):
         return
     advice = "decorate the `async def` itself by a client of fencelock.aio"
     if isinstance(result, CoroutineType):
         result.close()
-    elif _is_future(result) and has_kind(function, "a coroutine function"):
-        # Any other future may be shared, and is not ours to cancel.
+    elif _is_task(result):
         result.cancel()
-    elif _is_future(result):
-        advice = "wait for its result in the function"
     elif isinstance(result, GeneratorType):
         advice = "return a list or, in a view, a streaming response such as Response(generator)"
     elif isinstance(result, AbstractContextManager | AbstractAsyncContextManager):
