@@ -18,19 +18,24 @@ from test_tasks import LIMIT, eventually
 
 
 class WithFencelock(unittest.TestCase):
-    def test_a_task_does_not_run_twice_after_the_key_is_gone(self) -> None:
-        client = self.enterContext(fencelock.connect(URL))
+    def test_duplicates_leave_the_worker_to_other_tasks(self) -> None:
         keys = send_invoice.generate_lock(send_invoice.name, [1]), report.get_key([1])
         names = "invoice-1", "report-1"
         for task, key, name in zip((send_invoice, report), keys, names, strict=True):
-            first, lock = task.delay(1), task.lock_for([1], {}).name
+            first = task.delay(1)
             self.assertTrue(r.blpop([f"begun:{name}"], LIMIT))
-            r.delete(key)
-            second = task.delay(1, urgent=True)
-            eventually(lambda: client.inspect(lock).waiters)  # noqa: B023
+            duplicates = []
+            for _ in range(4):
+                r.delete(key)
+                duplicates.append(task.delay(1, urgent=True))
+            # The worker has two slots, of which the first run has one.
+            r.rpush(f"end:{name}0", 1)
+            self.assertEqual(task.delay(10).get(LIMIT), f"{name}0")
+            eventually(lambda: sum(one.ready() for one in duplicates) == 3)  # noqa: B023
             self.assertEqual(r.llen(f"begun:{name}"), 0)
             r.rpush(f"end:{name}", 1, 1)
-            self.assertEqual([first.get(LIMIT), second.get(LIMIT)], [name, name])
+            self.assertEqual(first.get(LIMIT), name)
+            self.assertCountEqual([one.get(LIMIT) for one in duplicates], [name, None, None, None])
 
     def test_the_old_classes_have_the_same_keys(self) -> None:
         def old(base: type, task: LockedTask, **options: object) -> LockedTask:

@@ -377,10 +377,22 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         if self._is_duplicate(lock, others):
             self._log_skip(lock, "its lock is taken")
             return None
-        retry = self._requeue(copies, None)
+        retry = self._requeue_behind(lock, holders, copies)
+        if retry is None:
+            self._log_skip(lock, "an equal task is queued behind the running one")
+            return None
         # A copy raises `Ignore`, as `Retry` would overwrite the stored state of its original, which
         # has the same task id.
         raise Ignore if originals else retry
+
+    def _requeue_behind(
+        self, lock: Lock, holders: Sequence[Holder], copies: Copies
+    ) -> Exception | None:
+        """Requeues a blocked task, and returns the exception that ends this delivery.
+
+        A subclass may return None instead, to skip the task.
+        """
+        return self._requeue(copies, None)
 
     def _is_duplicate(self, lock: Lock, holders: Sequence[Holder]) -> bool:
         """Whether one of these holders is a reason to skip the task."""
@@ -399,8 +411,12 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         signature = self.signature_from_request(
             countdown=countdown, retries=self.request.retries, headers=copies.headers()
         )
+        return self._send_again(signature, error)
+
+    def _send_again(self, signature: celery.Signature, error: Exception | None) -> Exception:
+        """Publishes the requeued task, and returns the exception that ends this delivery."""
         signature.apply_async()
-        retry: Exception = Retry(exc=error, when=countdown, sig=signature)
+        retry: Exception = Retry(exc=error, when=signature.options["countdown"], sig=signature)
         return retry
 
 

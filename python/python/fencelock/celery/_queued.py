@@ -3,12 +3,16 @@
 import os
 from collections.abc import Mapping, Sequence
 
+import celery
+from celery.exceptions import Ignore
+
 from fencelock import _native
 from fencelock._api import _servers
 from fencelock._process import _events
 from fencelock._redis._clients import Server, is_fake
 from fencelock.celery import LockedTask, WhenLocked
-from fencelock.client import Client
+from fencelock.celery._copies import Copies
+from fencelock.client import Client, Holder
 from fencelock.errors import InvalidArgumentError
 from fencelock.lock import Lock
 
@@ -18,16 +22,14 @@ class QueuedTask(LockedTask):
 
     No process could renew that key while the task is queued, so it is not a lease, and the other
     library keeps managing it.
+
+    A blocked task goes back to Celery's queue, as a waiting one would take a slot of the worker for
+    as long as the holder hangs.
     """
 
-    when_locked: WhenLocked | None = "wait"
+    when_locked: WhenLocked | None = "retry"
     _rejected_options = ()
     _has_warned = False
-
-    def __init__(self, *args: object, **kwargs: object) -> None:
-        super().__init__(*args, **kwargs)
-        if self.when_locked == "retry":
-            self._reject('a retry would count as a duplicate; set when_locked to "wait" or "skip"')
 
     def lock_for(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Lock:
         """Returns the lock for a call. As in the other library, Redis may be set to evict keys."""
@@ -65,9 +67,20 @@ class QueuedTask(LockedTask):
         """Returns the key that the other library uses for a call."""
         raise NotImplementedError
 
-    def _has_queue(self) -> bool:
-        # Never requeue the task, as the other library would reject that as a duplicate.
-        return False
+    def _requeue_behind(
+        self, lock: Lock, holders: Sequence[Holder], copies: Copies
+    ) -> Exception | None:
+        is_queued = copies.queue_successor(holders, lambda: self._requeue(copies, None))
+        return Ignore() if is_queued else None
+
+    def _send_again(self, signature: celery.Signature, error: Exception | None) -> Exception:
+        # `super()` skips the library's `apply_async`, which would take the task for a duplicate of
+        # itself. The task has reached a worker in time, so it must not expire while it is blocked.
+        options = signature.options | {"expires": None}
+        super().apply_async(signature.args, signature.kwargs, **options)
+        # `Retry` would call the task's `on_retry`, although nothing has failed.
+        ignore: Exception = Ignore()
+        return ignore
 
     def _library_backend(self) -> object:
         """Returns the backend object of celery-once or celery-singleton."""

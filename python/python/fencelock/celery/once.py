@@ -13,9 +13,13 @@ __all__ = ["AlreadyQueued", "QueueOnce"]
 class QueueOnce(celery_once.QueueOnce, QueuedTask):  # type: ignore[misc]
     """celery-once's task, which also holds the lock of a `LockedTask` while it runs.
 
-    A duplicate that is queued after the `timeout`, or by `unlock_before_run`, waits for the running
-    task. The lock's server is `lock_client`, otherwise `FENCELOCK_URL`, otherwise the library's
-    Redis.
+    The `timeout` or `unlock_before_run` can let a duplicate be queued while the task runs. It takes
+    no slot of a worker, but goes back to Celery's queue each second (`lock_countdown`) until the
+    lock is free. Further duplicates with equal arguments are skipped meanwhile and return None,
+    unless they are part of a chain or group, or have a `link`. With `when_locked="wait"`, each
+    duplicate blocks its worker instead, for up to `lock_timeout`.
+
+    The lock's server is `lock_client`, otherwise `FENCELOCK_URL`, otherwise the library's Redis.
 
     A direct call takes no lock. An eager task takes it only with `lock_client` or `FENCELOCK_URL`.
     """
