@@ -8,6 +8,7 @@ from conftest import Program
 
 # Django's settings are global, so the test runs in its own process.
 CACHES = """
+from unittest import TestCase
 import asyncio, os, sys
 from django.conf import settings
 from django.core.cache import caches
@@ -67,6 +68,9 @@ exclude("memory", "own memory", name)
 for new, has_expiry in (("default", False), ("renewed", True), ("own renewed", True)):
     with caches[new].lock(name) as lock:
         assert (lock.redis.pttl(lock.name) > 0) == has_expiry, new
+for new in ("renewed", "own renewed"):
+    with TestCase().assertRaisesRegex(fencelock.InvalidArgumentError, "FENCELOCK_RENEW"):
+        caches[new].lock(name, timeout=60).acquire()
 assert type(caches["own class"].lock(name)) is OwnLock
 
 async def main():

@@ -227,7 +227,7 @@ def late():
 
 import fencelock.redis
 r = redis.Redis.from_url(os.environ["FENCELOCK_URL"])
-locks = [fencelock.redis.Lock(r, f"{sys.argv[1]}{time}", time, renew=True) for time in (60, None)]
+locks = [fencelock.redis.Lock(r, f"{sys.argv[1]}{ttl}", ttl, renew=not ttl) for ttl in (60, None)]
 for one in locks:
     one.acquire()
 """

@@ -128,7 +128,7 @@ def test_a_lock_without_a_timeout_has_no_expiry(
         assert raw.pttl(name) == -1
 
 
-def test_renew_renews_only_a_lock_without_a_timeout(
+def test_renew_renews_a_lock_without_a_timeout(
     raw: Any, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(base, "RENEWED_TTL", SHORT_TTL)
@@ -146,7 +146,9 @@ def test_renew_renews_only_a_lock_without_a_timeout(
     other.release()
     assert not raw.exists(name)
     assert other.local.token is None
-    # A timeout below 50 ms is rounded up.
+
+
+def test_a_timeout_below_50_ms_is_rounded_up(make_lock: LockFactory, name: str) -> None:
     short = make_lock(timeout=0.001)
     assert short.acquire()
     eventually(lambda: not short.locked(), "the expiry")
@@ -534,6 +536,7 @@ def test_an_extension_may_shorten(raw: Any, name: str, make_lock: LockFactory) -
             "random token",
             lambda make_lock: UNTYPED(make_lock().redis, "a", renew=True).acquire(token="a"),
         ),
+        ("not renewed", lambda make_lock: UNTYPED(make_lock().redis, "a", 5, renew=True).acquire()),
         ("positive", lambda make_lock: make_lock(timeout=-1).acquire()),
         ("number of seconds", lambda make_lock: make_lock(timeout="5").acquire()),
         ("fencelock.Client", lambda _: UNTYPED(redis.Redis(port=1), "a", client=1)),
@@ -645,7 +648,7 @@ def test_locks_share_a_client_and_leave_nothing(
     assert fencelock.redis.Lock(redis.Redis.from_url(url), "a")._client is make_lock()._client
     known = len(holdings._by_token), len(holdings._renewed)
     for timeout in (None, 60):
-        with UNTYPED(raw, name, timeout, renew=True):
+        with UNTYPED(raw, name, timeout, renew=not timeout):
             pass
     make_lock(timeout=60).acquire()
     # Without the GIL, only the garbage collector frees the values of a `threading.local`.
@@ -692,7 +695,7 @@ FORK = """
 import os, sys, redis, fencelock
 r = redis.Redis.from_url(os.environ["FENCELOCK_URL"])
 for timeout in (60, None):
-    lock = fencelock.redis.Lock(r, sys.argv[1], timeout=timeout, renew=True)
+    lock = fencelock.redis.Lock(r, sys.argv[1], timeout=timeout, renew=not timeout)
     lock.__enter__()
     for releases in (True,) if timeout else (False, True):
         r.connection_pool.disconnect()

@@ -357,9 +357,15 @@ class DropInBase[ClientT: ClientBase]:
                 "override or patch acquire instead"
             )
         key, expiry = self._key(), self._expiry_seconds()
-        if not expiry and self._renews and token is not None:
+        if self._renews and expiry:
             raise self._invalid_argument(
-                "a renewed lock needs a random token; give a timeout, or no token"
+                "a lock with a timeout is not renewed, and would expire under its holder; remove "
+                "the timeout, or take this lock without renew=True (in Django, from a cache "
+                "without FENCELOCK_RENEW)"
+            )
+        if self._renews and token is not None:
+            raise self._invalid_argument(
+                "a renewed lock needs a random token; give no token, or a timeout instead of renew"
             )
         if token is not None and self._to_bytes(token).startswith(_TOKEN_PREFIX):
             raise self._invalid_argument(
@@ -455,7 +461,7 @@ class DropInBase[ClientT: ClientBase]:
         chosen = None if token is None else self._to_bytes(token)
         pace = self._poll_interval(sleep)
         lock: LockBase[Any]
-        if expiry or not self._renews:
+        if not self._renews:
             lock = client.lock(key, ttl=RENEWED_TTL, renew=False)
             try:
                 lock._native = lock._native.for_drop_in(

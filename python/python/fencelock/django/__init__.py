@@ -6,5 +6,6 @@
 
 Locks use the cache's server, and the keys of the cache's own locks. For other options, set
 `"FENCELOCK_CLIENT": fencelock.connect(..., lazy=True)` beside `"BACKEND"`. There,
-`"FENCELOCK_RENEW": True` renews locks without a timeout, so that they end with their process.
+`"FENCELOCK_RENEW": True` renews the cache's locks, so that they end with their process. It refuses
+a lock with a `timeout`: take that from a second cache with the same `LOCATION` and `KEY_PREFIX`.
 """

@@ -16,7 +16,8 @@ class Lock(SyncDropIn, _LibraryLock):
 
     A lock is not renewed, and outlasts its process. Without a `timeout`, it has no expiry. With the
     keyword `renew=True`, a lock without a timeout is renewed instead: it ends with its process, or
-    30 s after the start of a crash, a freeze or an outage.
+    30 s after the start of a crash, a freeze or an outage. With both `renew=True` and a `timeout`,
+    `acquire` raises `InvalidArgumentError`.
 
     The Redis client may be behind a wrapper that forwards to it, such as `FlaskRedis`.
 
