@@ -28,7 +28,6 @@ try:
     import redis
 
     import fencelock
-    from fencelock._arguments._warnings import warn_once
 
     if sys.platform != "win32":
         import uvloop
@@ -249,12 +248,6 @@ def pytest_collection_finish() -> None:
 def _wait_for_releases(monkeypatch: pytest.MonkeyPatch) -> None:
     """Makes `async with` wait for a slow server, as tests expect a free lock after the block."""
     monkeypatch.setattr("fencelock.aio.lease.RELEASE_LIMIT", HANG_LIMIT)
-
-
-@pytest.fixture(autouse=True)
-def _repeat_warnings() -> None:
-    """Lets each test see the warnings that a process logs only once."""
-    warn_once.cache_clear()
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:

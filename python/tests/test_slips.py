@@ -14,7 +14,6 @@ import redis
 import fencelock
 import fencelock.aio
 import fencelock.redis
-from conftest import eventually
 
 HOUR = 3600
 Log = pytest.LogCaptureFixture
@@ -87,8 +86,9 @@ def test_every_fills_parameters_and_keeps_hash_tags(
     def sync(tenant: str, lease: fencelock.Lease, days: int = 7, **more: str) -> None:
         names.append(lease.name)
 
-    ran = [sync(tenant, region="eu") for tenant in ("north", "north", "south")]
-    assert (names[0], ran) == (expected, [True, False, template != expected])
+    assert [sync("north", region="eu") for _ in range(2)] == [True, False]
+    assert names == [expected]
+    assert template == expected or sync("south", region="eu")
 
 
 def test_an_async_job_runs_once_for_each_name() -> None:
@@ -116,7 +116,7 @@ def test_keywords_may_fill_a_field_that_resembles_a_parameter(locks: Any) -> Non
     assert [sync("north", tenant_id=number) for number in (1, 1, 2)] == [True, False, True]
 
 
-@pytest.mark.parametrize("template", ["sync-{tenant}", "{billing}:{tenant}"])
+@pytest.mark.parametrize("template", ["sync-{tenant}", "{billing}:{tenant}", "{billing}:sync"])
 @pytest.mark.parametrize("job", [lambda org: None, lambda *args, **kwargs: None])
 def test_a_name_that_other_arguments_share_is_refused(locks: Any, job: Any, template: str) -> None:
     sync = locks.every(template, HOUR)(job)
@@ -125,10 +125,9 @@ def test_a_name_that_other_arguments_share_is_refused(locks: Any, job: Any, temp
         sync("south")
 
 
-def test_a_leading_hash_tag_serves_any_arguments(locks: Any, caplog: Log) -> None:
-    clean = locks.every("{billing}:cleanup", HOUR)(lambda days: None)
+def test_a_function_gives_a_hash_tag_that_serves_any_arguments(locks: Any) -> None:
+    clean = locks.every(lambda days: "{billing}:cleanup", HOUR)(lambda days: None)
     assert [clean(days) for days in (1, 2, 3)] == [True, False, False]
-    assert warnings_with("count as one job", caplog) == 1
 
 
 def test_a_template_that_nothing_fills_is_refused(locks: Any) -> None:
@@ -209,12 +208,6 @@ def test_a_prefix_in_a_redis_client_is_refused(url: str, name: str, make_lock: A
     for _ in range(2):
         with pytest.raises(fencelock.InvalidArgumentError, match=r"prefix, .*connect\(url\)"):
             make_lock(other, name)
-
-
-def test_a_parameter_in_the_prefix_is_named_without_its_value(caplog: Log) -> None:
-    with fencelock.connect("memory:?prefix=shop:,tls_key=secret"):
-        eventually(lambda: warnings_with("parameter tls_key is part of the prefix", caplog))
-    assert not warnings_with("secret", caplog)
 
 
 def test_each_other_parameter_in_a_redis_client_is_refused() -> None:

@@ -14,14 +14,10 @@ lazy from difflib import get_close_matches
 
 from fencelock._arguments._names import StrictNameFormatter
 from fencelock._arguments._signatures import read_signature
-from fencelock._arguments._warnings import function_name, warn_once
 from fencelock.errors import InvalidArgumentError
 
 type LockName = str | Callable[..., str]
 """A template such as `"invoice-{id}"`, or a function that takes the call's arguments."""
-
-_LEADING_TAG: Final = re.compile(r"\{[^{}]+\}:")
-"""Matches a leading `{…}:`, where braces are more likely a hash tag than a placeholder."""
 
 _LITERAL_ADVICE: Final = "If the braces are a hash tag, give a function that returns the name"
 
@@ -60,7 +56,7 @@ def job_name_function(name: LockName, signature: inspect.Signature) -> Callable[
     Raises:
         InvalidArgumentError: The text in such braces looks like a mistyped parameter. The returned
             function also raises it if no argument goes into the name, and two calls have different
-            arguments. If the only braces are a leading `{tag}:`, that is just a warning.
+            arguments.
     """
     if callable(name):
         return name
@@ -103,7 +99,7 @@ def refuse_template(name: str, function: Callable[..., object], advice: str) -> 
     if named:
         raise InvalidArgumentError(
             f"lock {name!r}: {{{min(named)}}} is not filled in, so all calls of "
-            f"{function_name(function)} would share this one name; {advice}",
+            f"{_function_name(function)} would share this one name; {advice}",
             lock=name,
         )
 
@@ -126,15 +122,18 @@ def _check_same_arguments(name: str, first: dict[str, Any], values: dict[str, An
     is_different = False
     with suppress(Exception):  # Some values can't be compared, such as NumPy's arrays.
         is_different = values != first
-    if not is_different:
-        return
-    message = (
-        f"job {name!r}: calls with different arguments count as one job, as the braces have none "
-        f"of the parameters {list(values)}; name one. {_LITERAL_ADVICE}"
-    )
-    if not _LEADING_TAG.match(name) or len(_fields_of(name)) > 1:
-        raise InvalidArgumentError(message, lock=name)
-    warn_once(message, name)
+    if is_different:
+        raise InvalidArgumentError(
+            f"job {name!r}: calls with different arguments count as one job, as the braces have "
+            f"none of the parameters {list(values)}; name one. {_LITERAL_ADVICE}",
+            lock=name,
+        )
+
+
+def _function_name(function: Callable[..., object]) -> str:
+    """Names a function for a message. Its `repr` could show the arguments of a partial."""
+    name = getattr(function, "__qualname__", type(function).__qualname__)
+    return f"{getattr(function, '__module__', None)}.{name}"
 
 
 def _escape_tags(template: str, parameters: Collection[str]) -> str:
