@@ -567,3 +567,17 @@ test("redlock's errors keep their message in JSON", async (t) => {
         assert.equal(JSON.parse(JSON.stringify(error)).message, error.message);
     }
 });
+
+test("the engine connects while the probe is written", async (t) => {
+    const own = await startServer();
+    t.after(own.stop);
+    const redis = await open(t, { port: own.port });
+    const admin = await open(t, { port: own.port });
+    const countConnections = async () => /total_connections_received:(\d+)/.exec(await admin.info("stats"))?.[1];
+    const before = await countConnections();
+    await admin.call("CLIENT", "PAUSE", LONG_TTL, "WRITE");
+    const lock = new Redlock([redis], ONCE).acquire(["a"], LONG_TTL);
+    await eventually(async () => (await countConnections()) !== before, "the engine's connection");
+    await admin.call("CLIENT", "UNPAUSE");
+    await (await lock).release();
+});

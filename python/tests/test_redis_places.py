@@ -18,6 +18,7 @@ import redis.asyncio
 import fencelock
 from conftest import Server, eventually, waiters
 from fencelock._api import _servers
+from fencelock._redis import _probes
 from test_fenced import done, opened
 from test_redis_clients import HOST, every_library
 from test_redis_lock import UNTYPED, drop_in_of
@@ -480,3 +481,25 @@ def test_a_waiter_polls_at_its_sleep_and_still_gets_a_release_at_once(theirs: An
             assert polls() < 10
         assert waiting.result()
     waiter.release()
+
+
+@every_library
+def test_the_engine_connects_while_the_probe_is_written(
+    library: str, own_server: Server, theirs: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    send = _probes.Call.send
+
+    def count_connections() -> int:
+        return int(theirs.info("stats")["total_connections_received"])
+
+    def send_once_connected(call: _probes.Call) -> object:
+        eventually(lambda: count_connections() > before, "the engine's connection")
+        return send(call)
+
+    async def main() -> None:
+        async with opened(library, own_server.port) as (given, _):
+            assert await done(drop_in_of(library)(given, "a", TIMEOUT).acquire())
+
+    before = count_connections()
+    monkeypatch.setattr(_probes.Call, "send", send_once_connected)
+    asyncio.run(main())

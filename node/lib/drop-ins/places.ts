@@ -43,6 +43,8 @@ interface Place {
     readonly session: Session;
     /** The fencelock client that found this Redis client's keys in the last successful check. */
     passed?: Client;
+    /** The connecting that the first check has begun. */
+    opened?: Promise<void>;
     /** The last check that is still running. */
     running?: { readonly client: Client; readonly socket: unknown; readonly result: Promise<void> } | undefined;
 }
@@ -166,6 +168,8 @@ function hasSelected({ place, database }: Check): boolean {
 
 async function compareKeys(check: Check, wrapped: string | undefined): Promise<void> {
     const { client, place } = check;
+    // Connect while the Redis client writes. `deleteProbe` reports a failure.
+    place.opened ??= client.open().catch(() => undefined);
     const probes = await writeProbes(check, wrapped);
     const found = await Promise.all(
         probes.map((probe) =>

@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import Any
 from weakref import WeakKeyDictionary, ref
 
+from fencelock import _native
 from fencelock._api import _servers
 from fencelock._api._base import ClientBase
 from fencelock._redis._clients import Server, client_behind, summarize_settings, unwrapped_library
@@ -42,6 +43,7 @@ class Place[ClientT: ClientBase]:
         self._server = _servers.server_of(source)
         self._client = ref(self._share(self._server))
         self._checked: object = None
+        self._is_new = True
         self.is_in_doubt = False
         self.check_mutex: tuple[object, Any] = (None, None)
         self.watched_callbacks: object = None
@@ -90,6 +92,11 @@ class Place[ClientT: ClientBase]:
         is checked at each acquire, as the prefix that it adds may depend on the request.
         """
         subject = self._subject(client)
+        if self._is_new:
+            self._is_new = False
+            # Connect while the Redis client writes. The probe reports a failure. The variable keeps
+            # the operation from being cancelled until this check ends.
+            _connecting = client._native.begin_connect(_native.Port(), 0)
         keys = yield from compare_keys(theirs, client, name)
         if keys in (Keys.SAME, Keys.DIFFERENT):
             is_same = keys is Keys.SAME

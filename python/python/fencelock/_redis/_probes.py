@@ -103,8 +103,9 @@ def compare_keys(theirs: object, ours: ClientBase, name: str, prefix: str = "") 
     # If an ACL refuses the key `name:…`, try `{name}:…`. Even an ACL for this one lock must allow
     # that form, as fencelock's helper keys have it.
     for beside in (name[:120], f"{{{name[:120]}}}"):
-        token = os.urandom(8).hex()
-        search = Search(ours, f"{beside}:fl:probe:{token}", token.encode())
+        # The value has the form of an owner token, as deleting any other takes two round trips.
+        random = os.urandom(11).hex()
+        search = Search(ours, f"{beside}:fl:probe:{random}", f"fl1-{random}".encode())
         try:
             return (yield from _probe(theirs, prefix + search.key, search))
         except Exception as error:
