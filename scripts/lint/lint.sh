@@ -40,6 +40,7 @@ with_files() {
 lint_docs() {
     check "$bin/python" scripts/lint/links.py
     check "$bin/python" scripts/lint/architecture.py
+    check "$bin/python" scripts/lint/outside_core.py
     check "$bin/python" scripts/test/protocol_rules.py --texts
     check "$bin/python" scripts/test/planted_bugs.py --texts
     check "$bin/python" -m pytest -q -m 'not long' conformance/docs/test_migrating.py
