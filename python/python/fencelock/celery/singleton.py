@@ -22,6 +22,10 @@ class Singleton(celery_singleton.Singleton, QueuedTask):  # type: ignore[misc]
     The lock's server is `lock_client`, otherwise `FENCELOCK_URL`, otherwise the library's Redis.
 
     A direct call takes no lock. An eager task takes it only with `lock_client` or `FENCELOCK_URL`.
+
+    If the library's backend can't store a lease, fencelock logs a warning, and only the old
+    library's lock protects the task. If a worker's host dies during a task, the old library's key
+    still blocks duplicates until that key expires.
     """
 
     def _key_arguments(self) -> Sequence[str] | None:
