@@ -74,6 +74,22 @@ impl Transaction {
         Inner::timeout_note(&inner(&open))
     }
 
+    /// Reports that a lock's block has ended by an exception. Call it after `keep`. If the
+    /// transaction is then idle for 30 s, its leases are left to expire.
+    fn note_failure(&self) {
+        self.0.note_failure();
+    }
+
+    /// Reports the start of a statement, which `note_idle` must follow. Only needed after a failure.
+    fn note_busy(&self) {
+        self.0.note_busy();
+    }
+
+    /// Reports the end of a statement, or any other use. Only needed after a failure.
+    fn note_idle(&self) {
+        self.0.note_idle();
+    }
+
     /// Raises unless the transaction may commit. It asks the servers to confirm the kept leases.
     fn check(&self, py: Python<'_>) -> PyResult<()> {
         run_wait(py, |interrupt| self.0.check_with(interrupt))

@@ -3,19 +3,24 @@
 //!
 //! A binding only reports its framework's transactions. It offers each release to
 //! [`keep`](Transaction::keep) and each acquire to [`lend`](Transaction::lend), and calls
-//! [`check`](Transaction::check) before the commit and [`end`](Transaction::end) afterwards.
+//! [`check`](Transaction::check) before the commit and [`end`](Transaction::end) afterwards. It also
+//! reports a [failed block](Transaction::note_failure), and from then on the transaction's statements.
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::lease_set::LeaseSet;
 use crate::base::error::{Error, ErrorKind, LossReason, Result};
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::blocking::{Lease, Lock};
-use crate::client::released;
-use crate::decisions::transactions::{DEFAULT_TIMEOUT, check_sharing, timeout_note};
-use crate::native::kept::{self, LockKey};
+use crate::client::{Client, released};
+use crate::decisions::transactions::{
+    DEFAULT_TIMEOUT, check_sharing, commit_refused, timeout_note,
+};
+use crate::native::Caller;
+use crate::native::kept::{self, LockKey, TransactionId};
 use crate::process::engine;
 use crate::process::fork::ProcessLocal;
 use crate::process::interrupt::Interrupt;
@@ -30,6 +35,7 @@ pub struct Transaction<L: AsRef<Lease>>(ProcessLocal<Mutex<State<L>>>);
 
 #[derive(Debug)]
 struct State<L> {
+    id: TransactionId,
     /// The leases in the order of their first release, each with its lock.
     leases: Vec<(LockKey, Arc<L>)>,
     /// The indexes of each lock's leases. Only readers and slots have several.
@@ -62,9 +68,14 @@ fn inner<L: AsRef<Lease>>(lease: &Arc<L>) -> &Lease {
 
 impl<L: AsRef<Lease>> Default for Transaction<L> {
     fn default() -> Self {
-        let state =
-            State { leases: Vec::new(), by_lock: HashMap::new(), loss: None, has_ended: false };
-        Self(ProcessLocal::new(Mutex::new(state)))
+        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+        Self(ProcessLocal::new(Mutex::new(State {
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
+            leases: Vec::new(),
+            by_lock: HashMap::new(),
+            loss: None,
+            has_ended: false,
+        })))
     }
 }
 
@@ -78,7 +89,8 @@ impl<L: AsRef<Lease>> Transaction<L> {
     /// whether the lease stays held, until the last of them ends. If not, release it as usual.
     ///
     /// A lease that was [lent](Self::lend) goes back to its transactions, even if none is `open`. A lost
-    /// lease is not kept, and makes the commits fail.
+    /// lease is not kept, and makes the commits fail. If its TTL or `max_hold` would end a kept lease
+    /// within a minute, it is renewed for that minute.
     ///
     /// # Errors
     ///
@@ -86,9 +98,8 @@ impl<L: AsRef<Lease>> Transaction<L> {
     pub fn keep(open: &[&Self], lease: &Arc<L>) -> Result<bool> {
         let handle = &inner(lease).0.handle;
         let Some(key) = LockKey::of_lease(handle) else { return Ok(false) };
-        if handle.info.is_done || !handle.options().is_some_and(|it| it.is_kept_by_transactions()) {
-            return Ok(false);
-        }
+        let options = handle.options().filter(|it| it.is_kept_by_transactions());
+        let Some(options) = options.filter(|_| !handle.info.is_done) else { return Ok(false) };
         if let Err(error) = inner(lease).check() {
             for mut state in
                 open.iter().filter_map(|it| it.state().filter(|_| error.loss().is_some()))
@@ -103,9 +114,48 @@ impl<L: AsRef<Lease>> Transaction<L> {
         if table.is_lent(&key, handle) == Some(false) {
             return Err(released(handle.name()));
         }
-        let keepers =
-            open.iter().filter_map(|it| it.state()?.add(&key, lease).then_some(())).count();
-        Ok(table.keep(&key, handle, keepers))
+        let mut keepers = Vec::new();
+        for mut state in open.iter().filter_map(|it| it.state()) {
+            table.note_activity(state.id, false);
+            keepers.extend(state.add(&key, lease).then_some(state.id));
+        }
+        let is_kept = table.keep(&key, handle, keepers);
+        drop(table);
+        if is_kept && (!options.renew || options.max_hold.is_some()) {
+            // This fails only if another thread has ended the transaction, and released the lease.
+            drop(handle.update(Caller::Background, Client::prolong_for_commit));
+        }
+        Ok(is_kept)
+    }
+
+    /// Reports that the block of a lock has ended by an error, after [`keep`](Self::keep). The program
+    /// may never end the transaction now. Once it has been idle for 30 s, its leases are left to expire,
+    /// unless they are lent or another transaction needs them. Activity before that expiry saves them.
+    ///
+    /// This does nothing if the transaction keeps no lease.
+    pub fn note_failure(&self) {
+        let table = kept::table();
+        let mut table = table.lock();
+        if let Some(state) = self.state().filter(|state| !state.leases.is_empty()) {
+            table.note_failure(state.id);
+        }
+    }
+
+    /// Reports the start of a statement. The transaction is not idle until the next
+    /// [`note_idle`](Self::note_idle). Neither call is needed before a [failure](Self::note_failure).
+    pub fn note_busy(&self) {
+        self.note_activity(true);
+    }
+
+    /// Reports the end of a statement, or any other use of the transaction. It is idle from now on.
+    pub fn note_idle(&self) {
+        self.note_activity(false);
+    }
+
+    fn note_activity(&self, is_busy: bool) {
+        if let Some(id) = self.state().map(|state| state.id) {
+            kept::table().lock().note_activity(id, is_busy);
+        }
     }
 
     /// Takes the place of an acquire of a single lock by a caller that is inside the `open` transactions.
@@ -136,7 +186,7 @@ impl<L: AsRef<Lease>> Transaction<L> {
             let Some(options) = handle.options() else { continue };
             if let Err(error) = check_sharing(&options, wanted) {
                 refusal = Some(error.at(name));
-            } else if kept::table().lock().lend(&key, handle) {
+            } else if kept::lend(&key, handle) {
                 return Ok(Some(lease));
             }
         }
@@ -160,21 +210,26 @@ impl<L: AsRef<Lease>> Transaction<L> {
     ///
     /// # Errors
     ///
-    /// `Lost` if a lease has ended that was released inside the transaction.
+    /// `Lost` if a lease has ended that was released inside the transaction. The message names the
+    /// transaction and `until_commit`.
     ///
     /// # Cancel safety
     ///
     /// Dropping the future changes nothing.
     pub fn check(&self) -> impl Future<Output = Result<()>> + use<L> {
         let (leases, loss) = (self.leases(), self.state().and_then(|state| state.loss.clone()));
+        self.note_idle();
         let confirmations = LeaseSet::new(leases.iter().map(inner)).begin_confirming();
         async move {
-            loss.map_or(Ok(()), Err)?;
+            loss.map_or(Ok(()), |loss| Err(commit_refused(loss, false)))?;
             for confirmation in confirmations {
                 // A refusal ends its lease, which the check below reports.
                 drop(confirmation.await);
             }
-            leases.iter().try_for_each(|lease| check_kept(inner(lease)))
+            leases.iter().map(inner).try_for_each(|lease| {
+                check_kept(lease)
+                    .map_err(|loss| commit_refused(loss, kept::is_expiring(&lease.0.handle)))
+            })
         }
     }
 
@@ -200,8 +255,9 @@ impl<L: AsRef<Lease>> Transaction<L> {
         state.has_ended = true;
         state.by_lock = HashMap::new();
         let leases = std::mem::take(&mut state.leases).into_iter();
-        let ended: Vec<_> =
-            leases.map(|(key, lease)| (table.end(&key, &inner(&lease).0.handle), lease)).collect();
+        let ended: Vec<_> = leases
+            .map(|(key, lease)| (table.end(state.id, &key, &inner(&lease).0.handle), lease))
+            .collect();
         // Dropping a binding's handle may run its code, which must not happen under a mutex.
         drop((state, table));
         ended.into_iter().filter_map(|(is_free, lease)| is_free.then_some(lease)).collect()
@@ -218,7 +274,7 @@ impl<L: AsRef<Lease>> Drop for Transaction<L> {
 fn check_kept(lease: &Lease) -> Result<()> {
     lease.check().map_err(|error| match error.kind() {
         ErrorKind::NotHeld => Error::lost(LossReason::Refused)
-            .with_message("the lease was ended before the commit of its transaction".into())
+            .with_message("the lease was ended before the commit".into())
             .at(lease.name()),
         _ => error,
     })

@@ -292,6 +292,22 @@ impl<C> LingerTable<C> {
         }
     }
 
+    /// Changes when the lease of the holder with this id ends.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn move_end(
+        &mut self,
+        id: u64,
+        ends_at: Moment,
+        effects: &mut Vec<LingerEffect<C>>,
+    ) {
+        if let LingerStage::Held(outer) = &mut self.stage
+            && let Some(holder) = outer.holder.as_mut().filter(|holder| holder.id == id)
+        {
+            holder.ends_at = ends_at;
+            effects.push(LingerEffect::Wake);
+        }
+    }
+
     /// Removes a waiting caller.
     pub(crate) fn give_up(&mut self, id: u64, effects: &mut Vec<LingerEffect<C>>) {
         self.remove(id);

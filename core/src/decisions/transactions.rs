@@ -1,11 +1,12 @@
-//! The rules for a lock that a database transaction keeps: which requests can share its lease, and how
-//! long a caller waits for it.
+//! The rules for a lock that a database transaction keeps: which requests can share its lease, how long
+//! that lasts, and how long a caller waits for it.
 
 use std::collections::HashSet;
 use std::fmt::Write;
 use std::time::Duration;
 
 use super::timeouts::timed_out;
+use crate::base::clock::Moment;
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::base::mode::Mode;
 use crate::base::options::LockOptions;
@@ -13,8 +14,40 @@ use crate::base::options::LockOptions;
 /// The default timeout of a wait inside a transaction, or for a lock that a transaction of this process
 /// keeps. It ends a deadlock between a lock and a row, which the database can't see.
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a kept lease lasts after its release, if its TTL or `max_hold` would end it sooner.
+pub(crate) const COMMIT_ALLOWANCE: Duration = Duration::from_secs(60);
+/// How long a transaction may be idle after a failed block. The program has then probably skipped its
+/// commit and its rollback, as a worker does that only logs the error of a job.
+const IDLE_LIMIT: Duration = Duration::from_secs(30);
 /// How many of the kept locks an error names.
 const MAX_SHOWN_NAMES: usize = 10;
+
+/// What a transaction is doing, after the block of one of its locks has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Activity {
+    /// A statement is running.
+    Busy,
+    IdleSince(Moment),
+}
+
+impl Activity {
+    /// Whether the transaction has been idle for so long that its leases are no longer renewed.
+    pub(crate) fn is_abandoned(self, now: Moment) -> bool {
+        matches!(self, Self::IdleSince(since) if now.since(since) >= IDLE_LIMIT)
+    }
+}
+
+/// Makes the loss of a lease the error of a commit. `was_abandoned` tells whether the transaction's
+/// idleness has stopped the renewal of its leases.
+pub(crate) fn commit_refused(loss: Error, was_abandoned: bool) -> Error {
+    let what = format!("the transaction can't commit, as {}", loss.what());
+    loss.with_message(what).advise(if was_abandoned {
+        "renewal stops when a transaction is idle for 30 s after a lock's block has failed, so end \
+         it sooner, or turn until_commit off if the lock protects no rows"
+    } else {
+        "repeat the transaction, or turn until_commit off if the lock protects no rows"
+    })
+}
 
 /// Fails unless a lease with the `kept` options gives all that a request with the `wanted` ones asks
 /// for. Any other request would wait for its own transaction.

@@ -122,6 +122,23 @@ fn the_check_finds_a_loss_that_only_the_server_knows() {
     stage.query::<()>("DEL a");
     let error = open.check_with(None).unwrap_err();
     assert_eq!((error.kind(), error.lock()), (ErrorKind::Lost, Some("a")));
+    let text = error.to_string();
+    assert!(
+        text.contains("the transaction can't commit") && text.contains("until_commit"),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_kept_lease_outlasts_its_limit() {
+    let (client, open) = (in_memory("limited"), Transaction::default());
+    let limit = Duration::from_secs(5);
+    let leases = [client.lock("a").max_hold(limit), client.lock("b").ttl(limit).renew(false)]
+        .map(|lock| keep(&open, &lock));
+    let clock = client.lock("clock").max_hold(limit).acquire().unwrap();
+    eventually("the limit has passed", || !clock.is_held());
+    assert!(leases.iter().all(|lease| lease.0.is_held()));
+    open.check_with(None).unwrap();
 }
 
 #[test]
@@ -135,6 +152,29 @@ fn a_dropped_transaction_frees_its_locks() {
 
 mod ci {
     use super::*;
+
+    #[test]
+    fn only_a_failed_and_idle_transaction_loses_its_leases() {
+        let client = in_memory("idle");
+        let lock = |name: &str, seconds| client.lock(name).ttl(Duration::from_secs(seconds));
+        let [sound, busy, lending, idle] = [(); 4].map(|()| Transaction::default());
+        let shared = take(&lock("shared", 3));
+        assert!(Transaction::keep(&[&sound, &idle], &shared).unwrap());
+        let spared = [shared, keep(&busy, &lock("busy", 3)), keep(&lending, &lock("lent", 3))];
+        assert!(Transaction::lend(&[&lending], &lock("lent", 3)).unwrap().is_some());
+        // Its longer TTL makes this lease the last to end, if all were abandoned.
+        let abandoned = keep(&idle, &lock("idle", 5));
+        let failed_at = Instant::now();
+        for failed in [&busy, &lending, &idle] {
+            failed.note_failure();
+        }
+        busy.note_busy();
+        eventually("the lock is free", || client.inspect("idle").unwrap().holder.is_none());
+        assert!(failed_at.elapsed() >= Duration::from_secs(30) && !abandoned.0.is_held());
+        assert!(spared.iter().all(|lease| lease.0.is_held()));
+        let error = idle.check_with(None).unwrap_err();
+        assert!(error.to_string().contains("idle for 30 s"), "{error}");
+    }
 
     #[test]
     fn a_wait_that_began_before_its_lock_was_kept_ends_after_the_default_timeout() {

@@ -345,9 +345,10 @@ impl Machine {
             return impossible!("a lease is removed while its renewal is handled");
         };
         let options = &lease.lock.options;
-        if lease.is_in_session() && lease.is_held() && !options.renew && options.expiry.is_none() {
-            lease.state.ends_at = lease.max_hold_at.min(self.now + lease.claim.ttl());
-            self.leases.schedule.postpone_end(&lease.claim.token, lease.state.ends_at);
+        if lease.renews && lease.is_held() && !options.renew && options.expiry.is_none() {
+            let end = lease.max_hold_at.min(self.now + lease.claim.ttl());
+            lease.state.ends_at = lease.state.ends_at.max(end);
+            self.leases.schedule.move_end(&lease.claim.token, lease.state.ends_at);
         }
     }
 
@@ -413,7 +414,9 @@ impl Machine {
             let (name, is_outer) = (lease.claim.name.clone(), lease.lock.options.is_outer);
             let renew_calls = std::mem::take(&mut lease.renew_calls);
             let is_forgotten = !lease.has_handle && !is_outer && lease.sublease.is_none();
-            let has_outlasted_end = lease.is_in_session() && lease.state.ends_at <= self.now;
+            let has_outlasted_end = lease.state.ends_at <= self.now
+                && lease.sublease.is_none()
+                && (lease.is_in_session() || lease.state.ends_at < lease.max_hold_at);
             if is_outer {
                 self.log_record(
                     LogRecord::detail("the client lost a lock").of(&name).because(reason),
@@ -440,7 +443,7 @@ impl Machine {
             self.withdraw_late_request(id);
             if is_forgotten || has_outlasted_end {
                 // A forgotten lease is removed below, and the server may still have it, as at a close.
-                // A session keeps a lease beyond its TTL or `max_hold`.
+                // A session keeps a lease beyond its end, and so do the renewals for a transaction.
                 self.release_unawaited(id);
             }
         }
