@@ -91,6 +91,21 @@ pub fn transaction_timeout_note(transactions: Vec<i64>) -> String {
     with_open(&transactions, Transaction::timeout_note)
 }
 
+/// Reports that a lock's block has ended by an exception, after `keep_lease`. If these transactions are
+/// then idle for 30 s, their leases are left to expire.
+#[uniffi::export]
+pub fn note_failed_block(transactions: Vec<i64>) {
+    with_open(&transactions, |open| open.iter().for_each(|it| it.note_failure()));
+}
+
+/// Reports that a statement begins, or that the transaction is idle from now on. It is only needed
+/// after `note_failed_block`.
+#[uniffi::export]
+pub fn note_transaction_activity(transaction: i64, is_busy: bool) {
+    let note = if is_busy { Transaction::note_busy } else { Transaction::note_idle };
+    with_open(&[transaction], |open| open.iter().copied().for_each(note));
+}
+
 /// Fails unless the transaction may commit. It asks the servers to confirm the kept leases.
 #[uniffi::export]
 pub async fn check_transaction(transaction: i64) -> Result<(), CallFailed> {

@@ -1754,6 +1754,14 @@ module UniFFILib
     [RustBuffer.by_value, :int64, RustCallStatus.by_ref],
     :int8
 
+  attach_function :uniffi_fencelock_uniffi_fn_func_note_failed_block,
+    [RustBuffer.by_value, RustCallStatus.by_ref],
+    :void
+
+  attach_function :uniffi_fencelock_uniffi_fn_func_note_transaction_activity,
+    [:int64, :int8, RustCallStatus.by_ref],
+    :void
+
   attach_function :uniffi_fencelock_uniffi_fn_func_transaction_timeout_note,
     [RustBuffer.by_value, RustCallStatus.by_ref],
     RustBuffer.by_value
@@ -2055,6 +2063,14 @@ module UniFFILib
     :uint16
 
   attach_function :uniffi_fencelock_uniffi_checksum_func_keep_lease,
+    [],
+    :uint16
+
+  attach_function :uniffi_fencelock_uniffi_checksum_func_note_failed_block,
+    [],
+    :uint16
+
+  attach_function :uniffi_fencelock_uniffi_checksum_func_note_transaction_activity,
     [],
     :uint16
 
@@ -2864,6 +2880,31 @@ def self.keep_lease(transactions, lease)
   return 1 == result
 end
 
+
+
+
+
+def self.note_failed_block(transactions)
+    transactions = transactions.map { |v| ::FencelockCalls::uniffi_in_range(v, "i64", -2**63, 2**63) }
+    RustBuffer.check_lower_Sequencei64(transactions)
+
+
+    ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_note_failed_block,RustBuffer.alloc_from_Sequencei64(transactions))
+end
+
+
+
+
+def self.note_transaction_activity(transaction, is_busy)
+    transaction = ::FencelockCalls::uniffi_in_range(transaction, "i64", -2**63, 2**63)
+
+
+    is_busy = is_busy ? true : false
+
+
+
+    ::FencelockCalls.rust_call(:uniffi_fencelock_uniffi_fn_func_note_transaction_activity,transaction,(is_busy ? 1 : 0))
+end
 
 
 

@@ -785,6 +785,10 @@ internal object IntegrityCheckingUniffiLib {
     ): Int
     external fun uniffi_fencelock_uniffi_checksum_func_keep_lease(
     ): Int
+    external fun uniffi_fencelock_uniffi_checksum_func_note_failed_block(
+    ): Int
+    external fun uniffi_fencelock_uniffi_checksum_func_note_transaction_activity(
+    ): Int
     external fun uniffi_fencelock_uniffi_checksum_func_transaction_timeout_note(
     ): Int
     external fun ffi_fencelock_uniffi_uniffi_contract_version(
@@ -849,6 +853,10 @@ internal object UniffiLib {
     ): Byte
     external fun uniffi_fencelock_uniffi_fn_func_keep_lease(`transactions`: RustBuffer.ByValue,`lease`: Long,uniffi_out_err: Pointer,
     ): Byte
+    external fun uniffi_fencelock_uniffi_fn_func_note_failed_block(`transactions`: RustBuffer.ByValue,uniffi_out_err: Pointer,
+    ): Unit
+    external fun uniffi_fencelock_uniffi_fn_func_note_transaction_activity(`transaction`: Long,`isBusy`: Byte,uniffi_out_err: Pointer,
+    ): Unit
     external fun uniffi_fencelock_uniffi_fn_func_transaction_timeout_note(`transactions`: RustBuffer.ByValue,uniffi_out_err: Pointer,
     ): RustBuffer.ByValue
     external fun ffi_fencelock_uniffi_rustbuffer_alloc(`size`: Long,uniffi_out_err: Pointer,
@@ -1037,6 +1045,12 @@ private fun uniffiCheckApiChecksums(lib: IntegrityCheckingUniffiLib) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
     if ((lib.uniffi_fencelock_uniffi_checksum_func_keep_lease() and 0xFFFF) != 30825) {
+        throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
+    }
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_note_failed_block() and 0xFFFF) != 41854) {
+        throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
+    }
+    if ((lib.uniffi_fencelock_uniffi_checksum_func_note_transaction_activity() and 0xFFFF) != 54059) {
         throw RuntimeException("UniFFI API checksum mismatch: try cleaning and rebuilding your project")
     }
     if ((lib.uniffi_fencelock_uniffi_checksum_func_transaction_timeout_note() and 0xFFFF) != 5520) {
@@ -2839,6 +2853,35 @@ public object FfiConverterMapStringString: FfiConverterRustBuffer<Map<kotlin.Str
 }
     )
     }
+
+
+        /**
+         * Reports that a lock's block has ended by an exception, after `keep_lease`. If these transactions are
+         * then idle for 30 s, their leases are left to expire.
+         */ fun `noteFailedBlock`(`transactions`: List<kotlin.Long>)
+        =
+    uniffiRustCall() { _status ->
+    UniffiLib.uniffi_fencelock_uniffi_fn_func_note_failed_block(
+
+
+        FfiConverterSequenceLong.lower(`transactions`),_status)
+}
+
+
+
+        /**
+         * Reports that a statement begins, or that the transaction is idle from now on. It is only needed
+         * after `note_failed_block`.
+         */ fun `noteTransactionActivity`(`transaction`: kotlin.Long, `isBusy`: kotlin.Boolean)
+        =
+    uniffiRustCall() { _status ->
+    UniffiLib.uniffi_fencelock_uniffi_fn_func_note_transaction_activity(
+
+
+        FfiConverterLong.lower(`transaction`),
+        FfiConverterBoolean.lower(`isBusy`),_status)
+}
+
 
 
         /**
