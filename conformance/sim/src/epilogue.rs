@@ -28,14 +28,11 @@ const WALK_INTERVAL: Duration = ms(5_500);
 const RESTART_TIME: Duration = ms(100);
 
 impl World<'_> {
-    /// Has a running client try a lock on each primary, twice. That must sweep all ended leases. The
-    /// tries are some seconds apart, as a client takes the servers behind a proxy for one.
+    /// Has a running client try a lock on each primary, twice. That must sweep all ended leases.
     pub(crate) fn try_further_locks(&mut self) {
         for _ in 0..2 {
-            for primary in 0..self.deployment.primaries() {
-                self.visit(primary);
-                self.run_until(self.io.now + WALK_INTERVAL);
-            }
+            self.visit_each_primary();
+            self.run_until(self.io.now + WALK_INTERVAL);
         }
         self.await_visitors();
     }

@@ -71,7 +71,12 @@ mod ci {
 
             let client = connect(&(stage.url() + query));
             eventually("a lock is granted", || client.lock("a").try_acquire().is_ok());
-            eventually("the server is empty", || guard_keys(&stage.server) == 0);
+            // A client that has connected to a full Redis 8 lists its first lease in another ledger than
+            // it uses at the release. Like any entry, that one is swept after the lease's end.
+            stage.server.set_clock(2 * DAY_MS);
+            eventually("the server is empty", || {
+                client.lock("a").try_acquire().is_ok() && guard_keys(&stage.server) == 0
+            });
             eventually("the program can write", || accepts_writes(&stage.server));
         }
     }
@@ -112,6 +117,20 @@ fn one_attempt_sweeps_a_ledger_and_spares_held_leases() {
     eventually("only the held lock has a guard", || guard_keys(&stage.server) == 2);
     crate::eviction::evict(&stage.server);
     assert!(!is_free(&client, held.name()));
+}
+
+#[test]
+fn the_leases_of_a_client_without_a_watermark_are_swept_and_keep_their_records() {
+    let stage = Stage { server: TestServer::start_with_clock() };
+    set_policy(&stage.server, "volatile-lru");
+    // The proof that a watermark serves all locks needs a subscription.
+    stage.query::<()>("ACL SETUSER app on >secret ~* resetchannels +@all");
+    abandon(&stage.url().replace("//", "//app:secret@"), 10);
+    let records: Vec<String> = stage.query("KEYS *:fl:f");
+    stage.server.set_clock(DAY_MS);
+    let client = connect(&stage.url());
+    eventually("the ledger is empty", || is_free(&client, "a") && guard_keys(&stage.server) == 0);
+    assert!(stage.query::<i64>(&format!("PTTL {}", records[0])) > DAY_MS);
 }
 
 #[test]

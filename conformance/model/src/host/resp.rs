@@ -46,7 +46,7 @@ fn read(mut words: Vec<Vec<u8>>) -> Command {
     let mut args = words.split_off(3 + count.unwrap_or(0));
     let keys = words.split_off(3);
     let mark = if script.is_numbered { args.pop() } else { args.first().cloned() };
-    let guard_args = args.split_off(args.len() - 2 * usize::from(is_guarded));
+    let guard_args = args.split_off(args.len() - 3 * usize::from(is_guarded));
     // The rules treat a script for sharers like its exclusive counterpart.
     let name = script.name.trim_end_matches("_shared");
     let mark = mark.unwrap_or_default();

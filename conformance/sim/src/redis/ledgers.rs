@@ -73,8 +73,9 @@ impl Redis {
     /// still lasts. A ledger itself may list only such leases.
     pub(super) fn awaits_sweep(&self, node: NodeId, key: &Bytes, entry: &Entry) -> bool {
         let keyspace = &self.servers[node].keyspace;
-        let may_stay =
-            |ledger: &[u8], record: &[u8]| lasts(keyspace, record) || !self.is_swept(ledger);
+        let may_stay = |ledger: &[u8], record: &[u8]| {
+            lasts(keyspace, record) || !self.is_swept(ledger, record)
+        };
         if key.ends_with(LEDGER_END) {
             return records_in((key, entry)).iter().all(|(_, record)| may_stay(key, record));
         }
@@ -86,12 +87,13 @@ impl Redis {
         })
     }
 
-    /// Whether an undisturbed client sweeps a ledger of a server that is not full. A fault can hide the
-    /// policy from a client, or fail its proof of one server. It then writes a ledger that no other uses.
-    fn is_swept(&self, ledger: &[u8]) -> bool {
+    /// Whether an undisturbed client sweeps a record on a server that is not full. It doesn't if a fault
+    /// had only hidden a harmless policy, or if the last release wrote a slot's ledger outside a cluster.
+    fn is_swept(&self, ledger: &[u8], record: &[u8]) -> bool {
         let is_guarded = self.may_evict || !self.has_info || self.proxy.is_some();
-        let has_one_ledger = self.shards.len() == 1 && self.has_channels;
-        is_guarded && !(has_one_ledger && ledger.contains(&b'{'))
+        let has_one_ledger = self.topology != Topology::Cluster;
+        let is_of_last_release = self.fillers.iter().any(|filler| **filler == *record);
+        is_guarded && !(is_of_last_release && has_one_ledger && ledger.contains(&b'{'))
     }
 
     /// Fills a primary with the leases of a client that has died, which end after `length`. Each has a
@@ -103,8 +105,8 @@ impl Redis {
         length: Duration,
         rng: &mut Rng,
     ) {
-        // A client that can't prove that it has one server keeps a ledger for each slot.
-        let has_one_ledger = self.shards.len() == 1 && !rng.one_in(4);
+        // A client of the last release that can't prove that it has one server has a ledger for each slot.
+        let has_one_ledger = self.topology != Topology::Cluster && !rng.one_in(4);
         let names = std::iter::repeat_with(|| format!("throttle-{}", rng.bits()));
         let own = names.filter(|lock| self.primary_of_lock(lock) == shard);
         for lock in own.take(FILLERS).collect::<Vec<_>>() {

@@ -2,8 +2,8 @@
 //! no expiry, and a *ledger* lists them by the lease's end (`lua/guard.lua`, `lua/sweep.lua`).
 //!
 //! Attempts start the sweeps, so an idle client makes none. A sweep is a series of short script calls:
-//! first for the ledger of the attempt's lock, and then for those of all other slots, if each slot has
-//! its own. If the server is full, a scan also looks for the ledgers of other clients.
+//! first for the ledger of the attempt's lock, and then for those of all other slots and servers, if the
+//! client may have several. If the server is full, a scan also looks for the ledgers of other clients.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use crate::protocol::Request;
 use crate::protocol::redis::command::Command;
 use crate::protocol::redis::connection::Times;
 use crate::protocol::redis::errors::is_out_of_memory;
+use crate::protocol::redis::guard::LONG_TAG;
 use crate::protocol::redis::resp::Reply;
 use crate::protocol::redis::slots::{SLOTS, number_in_slot, slot_of};
 use crate::protocol::redis::watermark::WatermarkScope;
@@ -70,6 +71,8 @@ pub(super) struct Sweeps {
     next_walk_if_full: Option<Moment>,
     next_scan: Option<Moment>,
     scan_cursor: u64,
+    /// How many walks have begun.
+    walks: usize,
 }
 
 /// Whether `next` has come. If so, moves it `interval` ahead.
@@ -129,9 +132,10 @@ impl RedisProtocol {
         let Some(entry) = self.servers.all.get(&server) else { return };
         let (commands, sweeps) = (&entry.commands, &entry.sweeps);
         let Some(sweep) = &sweeps.running else { return };
-        let key = commands.key_of(&sweep.lock);
+        let mut key = commands.key_of(&sweep.lock).to_string();
         let (mut tags, mut gate, mut cursor) = (String::new(), String::new(), String::new());
         // The first tag is empty, for the ledger of the clients whose locks share a watermark.
+        let cluster = self.topology.cluster();
         let mut add_tag = |slot: usize| _ = write!(tags, " {{{}}}", number_in_slot(slot));
         match sweep.step {
             Step::OwnLedger if commands.watermark == WatermarkScope::Server => {}
@@ -145,7 +149,6 @@ impl RedisProtocol {
             // A walk begins at the lock's slot, so that short-lived clients cover different slots.
             Step::Walk { left } => {
                 let first = slot_of(&key) + SLOTS - left;
-                let cluster = self.topology.cluster();
                 (first..first + SLOTS_PER_CALL)
                     .map(|slot| slot % SLOTS)
                     .filter(|&slot| cluster.is_none_or(|map| map.node_for_slot(slot) == server))
@@ -153,13 +156,22 @@ impl RedisProtocol {
                 if tags.is_empty() {
                     return self.handle_sweep_reply(server, &Ok(Reply::Nil), now);
                 }
+                // A proxy routes a call by its key, so other keys reach its other servers.
+                let slot = (first + sweeps.walks % SLOTS_PER_CALL) % SLOTS;
+                if cluster.is_none() && !sweep.is_full {
+                    key = format!("{}fl:c:{{{}}}", commands.prefix, number_in_slot(slot));
+                }
             }
             Step::Scan { .. } => cursor = sweeps.scan_cursor.to_string(),
         }
         let mut command = Command::new("EVAL");
-        command.arg(SCRIPT).arg("1").arg(&*key).number(commands.record_life_ms());
+        command.arg(SCRIPT).arg("1").arg(key).number(commands.record_life_ms());
         command.joined_arg(&[&commands.prefix, "fl:c:"]);
+        if cluster.is_none() {
+            tags.insert_str(0, &format!(" {LONG_TAG}"));
+        }
         command.arg(tags).arg(gate).arg(cursor);
+        command.number(commands.record_life_ms_of(true)).number(commands.record_life_ms_of(false));
         let times = Times { sent: now, deadline: now + self.servers.config.connect_timeout };
         self.begin(Some(ReplyTo::Sweep(server)), Operation::Command { server, command }, times);
     }
@@ -197,6 +209,7 @@ impl RedisProtocol {
                     || number(1) == Some(1)
                         && take_turn(&mut sweeps.next_walk, WALK_INTERVAL, now) =>
             {
+                sweeps.walks += 1;
                 Some(Step::Walk { left: SLOTS })
             }
             Step::Walk { left } if left > SLOTS_PER_CALL => {

@@ -1,9 +1,12 @@
--- The wrapper around a script on a server that may evict keys with an expiry. It takes two further arguments, which come
--- last: the key of the ledger, and how long the record of an abandoned lease is kept.
+-- The wrapper around a script on a server that may evict keys with an expiry. It takes three further arguments, which come
+-- last: the key of the ledger, that of the lock's slot if the server may be a node of a cluster, and how long the record
+-- of an abandoned lease is kept.
 -- While a lease is held, its record f has no expiry, and neither has h, which says when the lease ends. From these two,
 -- an evicted L is rebuilt. Every release, also one without this wrapper, gives f an expiry, and so is final.
 -- The ledger is a zset, f -> the lease's end. By it, sweep.lua finds the keys of the leases that nobody releases.
-local RECORD_LIFE, LEDGER = table.remove(ARGV), table.remove(ARGV)
+local RECORD_LIFE, SLOT_LEDGER, LEDGER = table.remove(ARGV), table.remove(ARGV), table.remove(ARGV)
+-- Only a cluster refuses a command with keys of two slots.
+if SLOT_LEDGER ~= '' and not tonumber(redis.pcall('EXISTS', LEDGER, SLOT_LEDGER)) then LEDGER = SLOT_LEDGER end
 --@guard_quick
 
 local call, SLOTS = redis.call, 1024

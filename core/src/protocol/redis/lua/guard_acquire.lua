@@ -10,7 +10,8 @@ do
     -- Formatting two halves is faster than formatting a float, and also right on a server with 32 bits.
     local function integer(number) return string.format('%d%09d', (number - number % 1e9) / 1e9, number % 1e9) end
     if tonumber(redis.pcall('ZADD', LEDGER, integer(ends), KEYS[2])) then
-      -- scripts.rs leaves the record's expiry out of this copy.
+      -- The server must not evict the record of a held lease.
+      is_record_permanent = true
       --@quick
       if quick then
         call('SET', KEYS[1], owner, 'PX', ttl, 'GET')

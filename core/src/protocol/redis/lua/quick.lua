@@ -1,7 +1,7 @@
 -- The fast path to the next fence: raises the watermark, and records the grant. The script then sets the lock's key.
 -- Spliced in at the line `--@quick`, after retention.lua. It is no function, as the server would define that at each call.
--- Expects `ttl`, `label`, `time`, and `owner`: what the record has as the token. Defines `quick`: the fence, or nil in
--- any unusual case, which is left to next_fence().
+-- Expects `ttl`, `label`, `time`, `is_record_permanent`, and `owner`: what the record has as the token. Defines `quick`:
+-- the fence, or nil in any unusual case, which is left to next_fence().
 local quick
 do
   -- Dragonfly's TIME returns numbers, and other servers return strings.
@@ -14,7 +14,12 @@ do
   -- Fences of 16 digits can be compared as strings. An error is a table of length 0.
   if not last or #last == 16 and last < fence then
     key = KEYS[2]
-    last = try('SET', key, fence .. ' ' .. ttl .. ' ' .. owner .. ' ' .. label, 'PX', ttl + retention, 'GET')
+    local record = fence .. ' ' .. ttl .. ' ' .. owner .. ' ' .. label
+    if is_record_permanent then
+      last = try('SET', key, record, 'GET')
+    else
+      last = try('SET', key, record, 'PX', ttl + retention, 'GET')
+    end
     if not last or #last > 16 and last:byte(17) == 32 and last < fence then quick = fence end
   end
   if not quick and type(last) == 'string' then

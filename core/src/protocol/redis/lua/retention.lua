@@ -4,6 +4,7 @@
 local WEEK = 604800000
 local is_brief = WATERMARK and not RETENTION
 local retention = is_brief and 120000 or tonumber(RETENTION or WEEK)
+local is_record_permanent = false
 
 -- Returns for how many ms a fence stays ahead of the clock.
 local function lead_over_clock(fence, time)

@@ -5,6 +5,8 @@ local record_life = tonumber(ARGV[1]) -- How long a lease's record is kept after
 local start, tags = ARGV[2], ARGV[3] -- Spaces separate the tags, of which one may be empty.
 local gate = ARGV[4] -- If not empty, the key that lets one client walk through all slots in each GATE_LIFE.
 local cursor = ARGV[5] -- If not empty, sweep the ledgers that SCAN finds from here on, of any prefix.
+-- In the server's two ledgers, a record's life depends on whether its writer had a watermark, and not on who sweeps.
+local lives = {[start .. 'held:fl:w'] = tonumber(ARGV[6]), [start .. 'long:held:fl:w'] = tonumber(ARGV[7])}
 local call, SLOTS, LIMIT, GATE_LIFE, WEEK = redis.call, 1024, 500, '5000', 604800000
 local time = call('TIME')
 local now, found = time[1] * 1000 + math.floor(time[2] / 1000), 0
@@ -22,7 +24,7 @@ local function forget(ledger, record, listed_end)
   call('DEL', stem .. 'h', stem .. 'i')
   -- The record of a lock without an expiry has none either, but it has no owner token.
   if call('PTTL', record) == -1 and string.find(call('GET', record), '^%d+ %d+ fl1%-') then
-    call('PEXPIRE', record, integer(math.max(1, ends + record_life - now)))
+    call('PEXPIRE', record, integer(math.max(1, ends + (lives[ledger] or record_life) - now)))
   end
   call('ZREM', ledger, record)
 end
