@@ -5,6 +5,7 @@ import errno
 import gc
 import os
 import sys
+import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -56,6 +57,16 @@ def test_the_locks_are_instances_of_filelocks_classes(path: Path) -> None:
     assert isinstance(blocking, filelock.FileLock)
     assert not isinstance(blocking, filelock.BaseAsyncFileLock)
     assert isinstance(awaiting, filelock.BaseAsyncFileLock)
+
+
+def test_a_waiter_sleeps_before_it_joins_the_queue(path: Path, client: fencelock.Client) -> None:
+    lock = FileLock(path, poll_interval=0.3, thread_local=False)
+    with ThreadPoolExecutor() as pool, FileLock(path):
+        began = time.monotonic()
+        pool.submit(lock.acquire)
+        eventually(lambda: client.inspect(name_of(path)).waiters == 1)
+        assert time.monotonic() - began >= 0.3
+    lock.release()
 
 
 def test_waiters_are_served_in_turn(path: Path, client: fencelock.Client) -> None:

@@ -46,6 +46,17 @@ class TestAdvisoryLocks < Minitest::Test
     assert_predicate Invoice.with_advisory_lock_result(name, &-> { false }), :lock_was_acquired?
   end
 
+  def test_a_waiter_sleeps_as_the_gem_does_before_it_joins_the_queue
+    waiter = Invoice.with_advisory_lock(name) do
+      began = Process.clock_gettime(Process::CLOCK_MONOTONIC)
+      thread = Thread.new { Invoice.with_advisory_lock(name) { true } }
+      eventually { locks.inspect_lock(name).waiters == 1 }
+      assert_operator Process.clock_gettime(Process::CLOCK_MONOTONIC) - began, :>=, 0.1
+      thread
+    end
+    assert waiter.value
+  end
+
   def test_a_wait_in_an_enumerator_of_the_holder_is_refused
     rows = Enumerator.new { |out| Invoice.with_advisory_lock(name) { out << 1 } }
     Invoice.with_advisory_lock(name) { assert_raises(Fencelock::WouldDeadlockError) { rows.next } }

@@ -259,9 +259,10 @@ lock_options! {
     /// for a renewed lock is then offered it for 10 s at most, as with a fixed expiry. A release
     /// also waits up to this long, until the server confirms it or the lease has expired.
     outage: Option<Duration> => Option<Duration> = None;
-    /// The time between a waiter's polls on Redis, where a release may send no message, if that is
-    /// longer than usual. Heartbeats and the poll at the holder's expiry keep their times. It has an
-    /// effect only together with `expiry`, `outage` or `replaces`.
+    /// The time between the retries of a drop-in's library. A waiter sleeps for this long, up to 1 s,
+    /// before it joins the queue. If it is alone behind a long hold, it gets the lock at the library's
+    /// next retry. On Redis, it also polls no faster for a release that sends no message. It implies
+    /// an `outage` of zero.
     poll_interval: Option<Duration> => Option<Duration> = None;
     /// How long the server may take for each single attempt, if that is less than the response timeout.
     /// It has an effect only together with `expiry`, `outage` or `replaces`.
@@ -338,7 +339,10 @@ impl LockOptions {
 
     /// Whether an acquire begins with a single attempt, whatever its timeout.
     pub(crate) fn tries_first(&self) -> bool {
-        self.expiry.is_some() || self.outage.is_some() || self.replaces.is_some()
+        self.expiry.is_some()
+            || self.outage.is_some()
+            || self.poll_interval.is_some()
+            || self.replaces.is_some()
     }
 
     /// Whether a waiter is only offered the lock, so that one that is stopped or killed does not

@@ -3,10 +3,10 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use fencelock::blocking::{Client, Lease};
-use fencelock::{ClientOptions, ErrorKind, LossReason};
+use fencelock::{ClientOptions, ErrorKind, Expiry, LockSettings, LossReason};
 use fencelock_testserver::{TestEnsemble, TestPostgres, TestServer, create_dir};
 
 use crate::common::{Stage, await_replica, await_too_few_replicas, connect_patiently, eventually};
@@ -151,4 +151,28 @@ fn a_request_by_token_outlasts_a_restart() {
     asked.store(0, Ordering::Relaxed);
     assert!(other.renew_by_token("b", &tokens[1], 5 * MINUTE, Some(&mut &restart_later)).unwrap());
     assert_eq!(minutes_left(&other, "b"), 5);
+}
+
+#[test]
+fn a_lone_waiter_leaves_the_holder_time_to_commit() {
+    const INTERVAL: Duration = Duration::from_millis(200);
+    let stage = Stage::new();
+    for url in [stage.url(), format!("file:{}", create_dir().join("locks.db").display())] {
+        let (holder, other) = (connect_patiently(&url).unwrap(), connect_patiently(&url).unwrap());
+        for expiry in [None, Some(Expiry::After(MINUTE))] {
+            let held = expiring(&holder, "a");
+            let settings =
+                LockSettings { expiry, poll_interval: Some(INTERVAL), ..LockSettings::default() };
+            let lock = other.lock("a").settings(&settings);
+            let began = Instant::now();
+            let waiter = thread::spawn(move || (lock.acquire().unwrap(), Instant::now()));
+            eventually("a waiter", || holder.inspect("a").unwrap().waiters == 1);
+            assert!(began.elapsed() >= INTERVAL, "the waiter sleeps before it joins the queue");
+            let released = Instant::now();
+            held.release().unwrap();
+            let (lease, granted) = waiter.join().unwrap();
+            assert!(granted >= released + INTERVAL / 4, "the hand-over waits for a retry");
+            lease.release().unwrap();
+        }
+    }
 }

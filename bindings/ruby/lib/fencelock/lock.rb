@@ -83,13 +83,11 @@ module Fencelock
       configured { |options| Native.checked(:fencelock_options_set_adopt, options, text, text.bytesize) }
     end
 
-    # Makes a lock whose timeout only limits the wait for a taken lock, and never cuts the first attempt short.
+    # Makes a lock whose waiters have the timing of a library that retries every `interval_ms`. Its timeout only limits
+    # the wait for a taken lock, and never cuts the first attempt short.
     # @api private
-    def with_full_first_attempt
-      configured do |options, error|
-        status = Native.fencelock_options_set_outage_ms(options, 0, error)
-        raise Fencelock.take_error(error) unless status.zero?
-      end
+    def retrying_every(interval_ms)
+      configured { |options| Native.checked(:fencelock_options_set, options, "poll_interval", interval_ms, nil, 0) }
     end
 
     # Makes the lock of a drop-in for another library. A server that can't keep a lock causes only a warning, and no

@@ -81,7 +81,6 @@ module Fencelock
     attach_function :fencelock_options_set_once, %i[uint64 buffer_in size_t uint64 pointer], :int32
     attach_function :fencelock_options_set_every_ms, %i[uint64 uint64 pointer], :int32
     attach_function :fencelock_options_set_replaces, %i[uint64 buffer_in size_t pointer], :int32
-    attach_function :fencelock_options_set_outage_ms, %i[uint64 uint64 pointer], :int32
     attach_function :fencelock_options_free, %i[uint64], :int32
     attach_function :fencelock_client_free, %i[uint64], :int32
     attach_function :fencelock_buffer_data, %i[uint64 pointer pointer pointer], :int32

@@ -72,6 +72,8 @@ pub(crate) enum ReplyTo {
     Watch { call: CallId },
     /// An inspection for the acquires of this lock that have timed out.
     HolderLookup { name: Arc<str> },
+    /// An inspection by which a drop-in's waiter tells a long hold from a busy lock (`pacing.rs`).
+    Contention { caller: Caller },
     /// The release of the holder that an acquire replaces.
     Replace { caller: Caller },
     /// A request of a call that identifies its lock by an owner token, without a lease.

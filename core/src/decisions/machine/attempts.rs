@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::pending_acquires::PendingAcquire;
 use super::sets::SetAttempt;
 use super::unconfirmed::{Undo, Undos};
 use super::{Action, Lock, Machine, ReplyTo, Request, Response, why};
@@ -103,7 +104,7 @@ impl Machine {
         if let (Caller::DoneMarker(_), Ok(claim)) = (caller, &mut claim) {
             claim.is_marker = true;
             claim.supersedes =
-                self.pending_acquires.get(&caller).and_then(|acquire| acquire.supersedes.clone());
+                self.pending_acquires.get(&caller).and_then(PendingAcquire::superseded_marker);
         }
         self.begin_claim(caller, lock, claim, wait_limit, since);
     }
@@ -295,8 +296,8 @@ impl Machine {
             self.attempts.insert(caller, attempt);
             return self.hold_back(caller, name, undos, deadline);
         }
-        if let Some(acquire) = self.pending_acquires.get_mut(&caller) {
-            acquire.skipped = index;
+        if let Some(set) = self.set_progress(caller) {
+            set.skipped = index;
         }
         if undos.has_cancelled_acquire {
             // "Taken" could make the caller skip work that nobody does.

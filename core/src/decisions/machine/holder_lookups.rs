@@ -55,7 +55,8 @@ impl PendingAcquire {
             return seen.clone();
         }
         let others = seen.holders.iter().filter(is_other).cloned().collect();
-        Arc::new(Inspection::new(seen.name.clone(), others, seen.waiters))
+        let rest = Inspection::new(seen.name.clone(), others, seen.waiters);
+        Arc::new(Inspection { is_rebuilt: seen.is_rebuilt, ..rest })
     }
 
     /// Adds the current lock's name to an error, and to a timeout also its holder.

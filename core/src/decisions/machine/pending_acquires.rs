@@ -2,15 +2,17 @@
 //! check for a finished job (`jobs.rs`). An acquire of several locks goes through them for each
 //! lock, or for each set of locks that one attempt gets (`sets.rs`).
 
+use std::ops::RangeFrom;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::attempts::Caller;
 use super::background_jobs::BackgroundJob;
 use super::holder_lookups::HolderLookup;
-use super::jobs::MarkerStage;
+use super::jobs::{MarkerAcquire, MarkerStage};
 use super::meter::Wait;
 use super::phases::{Phase, Phases};
+use super::sets::SetProgress;
 use super::{Action, Event, Lock, Machine, ReplyTo, Request, Response, why};
 use crate::base::clock::Moment;
 use crate::base::detached::not_adoptable;
@@ -21,8 +23,7 @@ use crate::base::options::LockOptions;
 use crate::base::token::Token;
 use crate::base::unhashed::Unhashed;
 use crate::decisions::attempt::WaitLimit;
-use crate::decisions::done_markers::MarkerRetries;
-use crate::decisions::group::{Step, count_lost_round, limit_after_restart};
+use crate::decisions::group::{Step, limit_after_restart};
 use crate::decisions::replica_tries::{self, ReplicaBackoff, too_few_replicas};
 use crate::decisions::timeouts::{set_ended_early, set_timed_out, timed_out};
 
@@ -53,31 +54,12 @@ pub(super) struct PendingAcquire {
     pub(super) wait_limit: WaitLimit,
     pub(super) since: Moment,
     pub(super) is_try: bool,
-    /// When acquiring a done marker, the lease of the finished job; otherwise `NONE`.
-    pub(super) job: LeaseId,
-    /// When acquiring a done marker, the id of the one that it replaces.
-    pub(super) supersedes: Option<Arc<str>>,
     /// The leases acquired so far, in acquisition order.
     pub(super) taken: Vec<LeaseId>,
-    /// When the acquire began. Unlike `since`, a restart does not move this.
-    began: Unhashed<Moment>,
-    /// When the last lease was added to `taken`.
-    last_grant_at: Unhashed<Moment>,
-    /// How often the acquire has had all locks, but one of the leases had ended.
-    pub(super) lost_rounds: u8,
-    /// Why a lease has ended in the last of those rounds.
-    last_loss: Option<LossReason>,
-    /// Whether an attempt may request the next locks, too.
-    pub(super) takes_sets: bool,
-    /// How much of its budget of claims a waiting caller has spent (`sets.rs`): one for each lock
-    /// that it has requested, less two for each that was granted.
-    pub(super) spent_claim_budget: usize,
-    /// How many of the last leases in `taken` were granted by the same attempt as the current
-    /// lock's. One wait for replicas confirms or fails all of them.
-    pub(super) earlier_grants_in_attempt: usize,
-    /// How many free locks a failed attempt has left alone before the taken one, which is then the
-    /// current lock.
-    pub(super) skipped: usize,
+    /// Set if the acquire takes several locks.
+    pub(super) set: Option<Box<SetProgress>>,
+    /// Set if the acquire writes a done marker, or has failed to read one.
+    pub(super) marker: Option<Box<MarkerAcquire>>,
     /// Set if the acquire is more than one attempt or one wait for each lock.
     pub(super) phases: Option<Box<Phases>>,
     pub(super) stage: AcquireStage,
@@ -88,8 +70,6 @@ pub(super) struct PendingAcquire {
     pub(super) holder_lookup: HolderLookup,
     /// The token of the wait that has timed out. The lookup may see a last grant to it.
     pub(super) cancelled_token: Option<Token>,
-    /// Set while the requests about the current lock's done marker fail.
-    pub(super) marker_retries: Option<MarkerRetries>,
     /// Set while the acquire waits in the queue for its current lock.
     pub(super) wait: Unhashed<Option<Wait>>,
     /// The time limit with one short recovery pause added; `None` until the acquire meets a pause.
@@ -106,6 +86,8 @@ pub(super) enum AcquireStage {
     WaitingLocally(LingerId, u64),
     /// This lease is granted, and is waiting for replicas.
     Replicating(LeaseId),
+    /// This lease is granted, and waits for this job's timer (`pacing.rs`).
+    DelayingGrant(LeaseId, JobId),
     /// The acquire is retried after a delay.
     Delayed,
     /// The acquire makes its next attempt when this job runs, at the end of a recovery pause.
@@ -117,31 +99,22 @@ pub(super) enum AcquireStage {
 }
 
 impl PendingAcquire {
-    pub(super) fn new(lock: Arc<Lock>, params: AcquireParams, job: LeaseId) -> Self {
-        let tries_first = job == LeaseId::NONE && lock.options.tries_first();
+    pub(super) fn new(lock: Arc<Lock>, params: AcquireParams) -> Self {
+        let tries_first = lock.options.tries_first();
         Self {
             phases: tries_first.then(|| Box::new(Phases::new(Phase::Try, Vec::new(), false))),
             wait_limit: lock.wait_limit(params.wait_limit),
-            takes_sets: lock.count() > 1,
-            spent_claim_budget: 0,
-            earlier_grants_in_attempt: 0,
-            skipped: 0,
+            set: (lock.count() > 1).then(|| Box::new(SetProgress::new(params.since))),
             lock,
             since: params.since,
             is_try: params.is_try,
-            job,
-            supersedes: None,
+            marker: None,
             taken: Vec::new(),
-            began: Unhashed(params.since),
-            last_grant_at: Unhashed(Moment::PAST),
-            lost_rounds: 0,
-            last_loss: None,
             stage: AcquireStage::Acquiring,
             replica_backoff: ReplicaBackoff::default(),
             error: None,
             holder_lookup: HolderLookup::NotSent,
             cancelled_token: None,
-            marker_retries: None,
             wait: Unhashed(None),
             limit_with_pause: None,
         }
@@ -149,7 +122,14 @@ impl PendingAcquire {
 
     /// The lock that is being acquired now.
     pub(super) fn current_lock(&self) -> Arc<Lock> {
-        self.lock.get(self.lock.index_after(self.taken.len() + self.skipped))
+        let skipped = self.set.as_ref().map_or(0, |set| set.skipped);
+        self.lock.get(self.lock.index_after(self.taken.len() + skipped))
+    }
+
+    /// The leases in `taken` that the same attempt has granted as the current lock's. One wait for
+    /// replicas confirms or fails all of them.
+    fn granted_together(&self) -> RangeFrom<usize> {
+        self.taken.len() - self.set.as_ref().map_or(0, |set| set.earlier_grants_in_attempt)..
     }
 
     /// The options of the lock that is being acquired now.
@@ -160,7 +140,7 @@ impl PendingAcquire {
     /// The current lock's lease, if it is granted but not yet in `taken`.
     pub(super) fn lease(&self) -> Option<LeaseId> {
         match self.stage {
-            AcquireStage::Replicating(lease) => Some(lease),
+            AcquireStage::Replicating(lease) | AcquireStage::DelayingGrant(lease, _) => Some(lease),
             AcquireStage::Marker(stage) => stage.lease(),
             AcquireStage::Acquiring
             | AcquireStage::WaitingLocally(..)
@@ -168,11 +148,6 @@ impl PendingAcquire {
             | AcquireStage::AwaitingPauseEnd(_)
             | AcquireStage::Delayed => None,
         }
-    }
-
-    /// The lease of the job whose done marker is being read or written.
-    pub(super) fn job_lease(&self) -> LeaseId {
-        self.lease().unwrap_or(self.job)
     }
 }
 
@@ -212,10 +187,7 @@ impl Machine {
         now: Moment,
     ) {
         self.now = now;
-        self.start_acquire(
-            Caller::Call(call),
-            PendingAcquire::new(lock.clone(), params, LeaseId::NONE),
-        );
+        self.start_acquire(Caller::Call(call), PendingAcquire::new(lock.clone(), params));
     }
 
     /// Cancels a watch or an acquire call, and releases any lock that it gets. No event follows.
@@ -269,8 +241,9 @@ impl Machine {
         match Step::after(held, count, loss.is_none(), |at| acquire.lock.index_after(at)) {
             Step::Take(index) => {
                 acquire.stage = AcquireStage::Acquiring;
-                acquire.earlier_grants_in_attempt = 0;
-                acquire.skipped = 0;
+                if let Some(set) = &mut acquire.set {
+                    set.begin_attempt();
+                }
                 if acquire.phases.is_some() {
                     return self.begin_next_lock_attempt(caller);
                 }
@@ -284,11 +257,10 @@ impl Machine {
                 }
             }
             Step::Release => {
-                acquire.last_loss = loss.as_ref().map(|(_, reason)| *reason);
-                let next_round = loss.map_or(Ok(()), |(name, reason)| {
-                    count_lost_round(&mut acquire.lost_rounds, reason)
-                        .map_err(|error| error.at(&name))
-                });
+                let next_round =
+                    acquire.set.as_mut().zip(loss).map_or(Ok(()), |(set, (name, reason))| {
+                        set.count_lost_round(reason).map_err(|error| error.at(&name))
+                    });
                 (acquire.wait_limit, acquire.since) =
                     limit_after_restart(acquire.wait_limit, acquire.since, self.now);
                 for lease in std::mem::take(&mut acquire.taken) {
@@ -317,8 +289,9 @@ impl Machine {
     /// the rest of that time, so its failure says nothing about the server.
     fn explain_slow_set(&self, acquire: &PendingAcquire, error: Error) -> Error {
         let PendingAcquire { wait_limit, since, is_try, ref taken, .. } = *acquire;
+        let Some(set) = &acquire.set else { return error };
         // In phases, each single attempt has a timeout of its own.
-        if taken.is_empty() && acquire.last_loss.is_none() || acquire.phases.is_some() {
+        if taken.is_empty() && set.last_loss.is_none() || acquire.phases.is_some() {
             return error;
         }
         let is_unexplained = match error.kind() {
@@ -329,13 +302,11 @@ impl Machine {
             _ => false,
         };
         let timeout = self.timeout_for(acquire.current_options().ttl);
-        let (end, last_grant_at) =
-            (wait_limit.deadline(since, self.now, timeout), *acquire.last_grant_at);
-        let has_stalled = end.since(last_grant_at) >= last_grant_at.since(*acquire.began);
-        if !is_unexplained || self.now < end || has_stalled {
+        let end = wait_limit.deadline(since, self.now, timeout);
+        if !is_unexplained || self.now < end || set.has_stalled(end) {
             return error;
         }
-        match acquire.last_loss {
+        match set.last_loss {
             Some(reason) => set_ended_early(reason, is_try),
             None => set_timed_out(taken.len(), acquire.lock.count(), end.since(since), is_try),
         }
@@ -345,6 +316,9 @@ impl Machine {
     pub(super) fn handle_lock_outcome(&mut self, caller: Caller, outcome: Result<Option<LeaseId>>) {
         if let Caller::Outer(lock) = caller {
             return self.handle_outer_outcome(lock, outcome);
+        }
+        if matches!(outcome, Ok(Some(lease)) if self.delay_grant(caller, lease)) {
+            return;
         }
         let is_offer = self.is_lease_an_offer(caller);
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else {
@@ -417,8 +391,7 @@ impl Machine {
         let error = match counted {
             Ok(counted) if counted.until.is_none() => Error::lost(LossReason::Refused),
             Ok(counted) if counted.count >= wanted => {
-                let together = acquire.taken.iter().rev().take(acquire.earlier_grants_in_attempt);
-                for &lease in together.chain([&lease]) {
+                for &lease in acquire.taken[acquire.granted_together()].iter().chain([&lease]) {
                     self.leases.note_replicas(lease, counted.count);
                 }
                 // After a fail-over, the new primary may have an earlier grant to a chosen token.
@@ -432,8 +405,7 @@ impl Machine {
         let retry_at =
             acquire.replica_backoff.next_retry(&error, acquire.wait_limit, acquire.since, self.now);
         acquire.stage = AcquireStage::Delayed;
-        let first = acquire.taken.len() - std::mem::take(&mut acquire.earlier_grants_in_attempt);
-        for unreplicated in acquire.taken.split_off(first) {
+        for unreplicated in acquire.taken.split_off(acquire.granted_together().start) {
             self.release_unreturned(unreplicated);
         }
         if let Caller::DoneMarker(_) = caller {
@@ -482,15 +454,16 @@ impl Machine {
             return impossible!("an acquire that has ended gets a lease");
         };
         acquire.taken.push(lease);
-        *acquire.last_grant_at = self.now;
-        // A grant earns back its own claim and one more, so attempts double while the locks are
-        // free.
-        acquire.spent_claim_budget = acquire.spent_claim_budget.saturating_sub(2);
+        if let Some(set) = &mut acquire.set {
+            set.note_grant(self.now);
+        }
         if is_offer {
             let has_more_locks = acquire.taken.len() < acquire.lock.count();
             self.make_offer(lease, has_more_locks);
         } else {
-            acquire.marker_retries = None;
+            if let Some(marker) = &mut acquire.marker {
+                marker.retries = None;
+            }
             let since = acquire.since;
             let wait = acquire.wait.take();
             self.note_acquired(lease, since, wait);
@@ -499,7 +472,7 @@ impl Machine {
 
     /// Continues an acquire after a delay.
     pub(super) fn continue_acquire(&mut self, caller: Caller) {
-        if self.give_up_on_marker(caller) {
+        if self.give_up_on_marker(caller) || self.continue_pacing(caller) {
             return;
         }
         // The caller may have given up during the delay.
@@ -546,7 +519,9 @@ impl Machine {
     ) {
         let call = match caller {
             Caller::Call(call) => call,
-            Caller::DoneMarker(call) => return self.finish_marking(call, acquire.job, outcome),
+            Caller::DoneMarker(call) => {
+                return self.finish_marking(call, acquire.finished_job(), outcome);
+            }
             Caller::Outer(_) => return impossible!("an outer lease has an acquire of its own"),
         };
         let outcome = match outcome {
@@ -583,7 +558,9 @@ impl Machine {
         match acquire.stage {
             AcquireStage::Acquiring => drop(self.give_up_attempt(caller)),
             AcquireStage::WaitingLocally(lock, waiter) => self.give_up_lingering(lock, waiter),
-            AcquireStage::NamingHolder(timer) | AcquireStage::AwaitingPauseEnd(timer) => {
+            AcquireStage::NamingHolder(timer)
+            | AcquireStage::AwaitingPauseEnd(timer)
+            | AcquireStage::DelayingGrant(_, timer) => {
                 self.background_jobs.remove(timer);
             }
             _ => {}

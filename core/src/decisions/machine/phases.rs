@@ -1,5 +1,5 @@
 //! Acquires that alternate between single attempts and waits in the queue: those of a lock with
-//! `expiry`, `outage` or `replaces`, and resumed ones.
+//! `expiry`, `outage`, `poll_interval` or `replaces`, and resumed ones.
 //!
 //! Only a single attempt sets a fixed expiry, and only the caller begins one. A wait ends with an
 //! offer: a short lease that the caller claims by such an attempt when it resumes
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use super::attempts::Caller;
 use super::background_jobs::BackgroundJob;
+use super::pacing::Pacing;
 use super::pending_acquires::{AcquireStage, PendingAcquire};
 use super::{Lock, Machine, ONCE, ReplyTo, Request, Response, release_outcome};
 use crate::base::clock::Moment;
@@ -65,6 +66,8 @@ pub(super) struct Phases {
     failing_since: Moment,
     /// Whether the acquire was resumed after its time limit, so that it gets no further chance.
     pub(super) is_last: bool,
+    /// Set once the acquire has slept for its `poll_interval`.
+    pub(super) pacing: Option<Box<Pacing>>,
 }
 
 impl Phases {
@@ -78,7 +81,13 @@ impl Phases {
             is_last_poll: false,
             failing_since: Moment::NEVER,
             is_last,
+            pacing: None,
         }
+    }
+
+    /// Whether the caller has not waited for its lock yet.
+    pub(super) fn is_first_attempt(&self) -> bool {
+        self.phase == Phase::Try && self.resumed.is_empty() && self.pacing.is_none()
     }
 }
 
@@ -266,7 +275,7 @@ impl Machine {
         let Some(phases) = &mut acquire.phases else { return false };
         (phases.was_taken, phases.failing_since) = (true, Moment::NEVER);
         let continues = has_time || replaces && !phases.has_replaced;
-        if continues {
+        if continues && !self.begin_pacing(caller) {
             self.begin_phase(caller, Phase::Wait, self.now);
         }
         continues
@@ -301,7 +310,7 @@ impl Machine {
     }
 
     /// Releases the leases acquired so far, and restarts with the first lock in the given phase.
-    fn begin_phase(&mut self, caller: Caller, phase: Phase, at: Moment) {
+    pub(super) fn begin_phase(&mut self, caller: Caller, phase: Phase, at: Moment) {
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else {
             return impossible!("an acquire that has ended begins a phase");
         };

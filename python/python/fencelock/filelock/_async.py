@@ -104,7 +104,7 @@ class AsyncFileLock(BaseFileLock):
         name = _holds.lock_name(path)
         while True:
             try:
-                lock: Lock = self._store_lock(name)
+                lock: Lock = self._store_lock(name, deadline)
                 if (timeout := deadline.queue_timeout()) != 0:
                     return await lock.acquire(timeout)
                 if (lease := await lock.try_acquire()) is not None:

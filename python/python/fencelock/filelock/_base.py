@@ -331,10 +331,12 @@ class BaseFileLock(metaclass=_SingletonMeta):
         """Whether the holder `caller_id` can't run while the current caller waits."""
         return caller_id == current_caller()
 
-    def _store_lock(self, name: str) -> Any:  # noqa: ANN401 -- a `Lock` of `_client_class`
+    def _store_lock(self, name: str, deadline: Deadline) -> Any:  # noqa: ANN401 -- a `Lock`
         """Returns the lock of this name in the given client's store, or in the default store."""
         client: Any = self._client or _holds.default_client(self._client_class)
-        return _holds.as_drop_in(client.lock(name), retries=self._client is not None)
+        retries = self._client is not None
+        interval = deadline.poll_interval
+        return _holds.as_drop_in(client.lock(name), retries=retries, poll_interval=interval)
 
     def _handle_store_error(self, error: FencelockError) -> None:
         """Logs a failure of the default store, which is optional. Raises any other error."""

@@ -34,9 +34,11 @@ def default_client[ClientT: ClientBase](kind: type[ClientT]) -> ClientT:
     return _servers.shared_client(kind, Server(_store_url()))
 
 
-def as_drop_in[LockT: LockBase[Any]](lock: LockT, *, retries: bool) -> LockT:
+def as_drop_in[LockT: LockBase[Any]](
+    lock: LockT, *, retries: bool, poll_interval: float | None = None
+) -> LockT:
     """Configures a new lock for a drop-in. Without `retries`, an outage fails it at once."""
-    lock._native = lock._native.for_drop_in(None, None, None if retries else 0, None)
+    lock._native = lock._native.for_drop_in(None, None, None if retries else 0, None, poll_interval)
     return lock
 
 

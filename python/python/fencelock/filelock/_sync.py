@@ -137,7 +137,7 @@ class FileLock(BaseFileLock, contextlib.ContextDecorator):
         name = _holds.lock_name(path)
         while True:
             try:
-                lock: Lock = self._store_lock(name)
+                lock: Lock = self._store_lock(name, deadline)
                 if (timeout := deadline.queue_timeout()) != 0:
                     return lock.acquire(timeout)
                 if (lease := lock.try_acquire()) is not None:

@@ -68,7 +68,7 @@ class Deadline:
             raise ValueError("timeout must be a number of seconds, not nan")
         self._lock_file = lock_file
         self._expires_at = math.inf if timeout < 0 else time.monotonic() + timeout
-        self._poll_interval = min(poll_interval, threading.TIMEOUT_MAX)
+        self.poll_interval = min(poll_interval, threading.TIMEOUT_MAX)
         self._cancel_check = cancel_check
 
     def is_unbounded(self) -> bool:
@@ -78,7 +78,7 @@ class Deadline:
     def poll_delay(self) -> float:
         """Returns how many seconds to sleep before polling again."""
         remaining = self._expires_at - time.monotonic()
-        return min(self._poll_interval, max(remaining, SHORTEST_TIMER)) if remaining > 0 else 0
+        return min(self.poll_interval, max(remaining, SHORTEST_TIMER)) if remaining > 0 else 0
 
     def queue_timeout(self) -> float | None:
         """Returns the timeout of the next wait in the queue, in seconds; None for no limit."""

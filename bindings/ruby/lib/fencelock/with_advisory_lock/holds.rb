@@ -9,6 +9,8 @@ module Fencelock
     class Hold
       # A longer name is replaced by its hash, which leaves room for a client's prefix.
       MAX_NAME_BYTES = 400
+      # The gem with_advisory_lock sleeps for 50 to 150 ms between its attempts.
+      RETRY_INTERVAL_MS = 100.0
 
       # Rolls a transaction back if its thread has lost a lock. The database's own advisory locks end with their
       # connection, so programs rely on this.
@@ -62,7 +64,7 @@ module Fencelock
         lock = @client.lock(Hold.lock_name(@name), shared:, group: "advisory locks")
         # Like the gem with_advisory_lock, get a free lock however short the timeout is, and accept a server that may
         # evict the lock.
-        @lock = lock.with_full_first_attempt.for_drop_in
+        @lock = lock.retrying_every(RETRY_INTERVAL_MS).for_drop_in
         Hold.translate_outage { @lease = @lock.acquire(timeout:) }
         @all[[@client, @name]] = self
         true

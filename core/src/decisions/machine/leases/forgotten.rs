@@ -44,7 +44,7 @@ impl Lease {
 impl PendingAcquire {
     /// Whether the caller waits for a lock that is taken.
     fn is_waiting_call(&self) -> bool {
-        self.wait_limit.waits() && !self.is_try && self.job == LeaseId::NONE
+        self.wait_limit.waits() && !self.is_try && self.finished_job() == LeaseId::NONE
     }
 }
 

@@ -172,6 +172,15 @@ internal object Native {
 
     external fun fencelock_options_set_outage_ms(options: Long, outage: Long, error: LongArray): Int
 
+    external fun fencelock_options_set(
+        options: Long,
+        name: ByteArray,
+        number: Double,
+        text: Long,
+        textLength: Long,
+        error: LongArray,
+    ): Int
+
     external fun fencelock_options_free(options: Long): Int
 
     external fun fencelock_client_free(client: Long): Int

@@ -7,6 +7,10 @@ import java.util.concurrent.ConcurrentHashMap
 /** The cache is emptied at this size, as options such as a label may differ for every lock. */
 private const val MAX_SHARED = 256
 
+/** Spring Integration's registry, the only replaced library whose callers wait, retries at this interval. */
+private const val DROP_IN_POLL_INTERVAL_MS = 100.0
+private val POLL_INTERVAL = "poll_interval\u0000".toByteArray()
+
 /** A lock's options in the C library. They are freed when this object is garbage-collected. */
 internal class NativeOptions(options: LockOptions) {
     val handle: Long = callUniffi { keepOptions(options) }
@@ -36,6 +40,11 @@ internal fun sharedOptions(options: LockOptions, outage: Long? = null, expiry: L
     sharedByKey[key]?.let { return it }
     val made = NativeOptions(options)
     if (outage != null) made.set { handle, error -> Native.fencelock_options_set_outage_ms(handle, outage, error) }
+    if (options.dropIn && outage != null) {
+        made.set { handle, error ->
+            Native.fencelock_options_set(handle, POLL_INTERVAL, DROP_IN_POLL_INTERVAL_MS, 0, 0, error)
+        }
+    }
     if (expiry != null) made.set { handle, error -> Native.fencelock_options_set_expiry_ms(handle, expiry, error) }
     if (sharedByKey.size >= MAX_SHARED) sharedByKey.clear()
     sharedByKey[key] = made
