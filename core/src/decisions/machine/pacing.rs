@@ -47,8 +47,8 @@ enum Step {
     Asked,
     /// The lock has one long hold and no queue, so its grant will be delayed.
     BehindLongHold,
-    /// The grant has come. A later one is not delayed.
-    Granted,
+    /// No further grant is delayed.
+    Undelayed,
 }
 
 impl Pacing {
@@ -97,13 +97,18 @@ impl Machine {
             return false;
         };
         let mut pacing = Pacing { interval, name, began: self.now, step: Step::Sleeping };
-        let (phase, at) = if self.now + interval < until {
-            (Phase::Wait, self.now + pacing.lookup_delay())
-        } else {
+        let has_just_handed_over = (self.waits.last_hand_over.as_ref())
+            .is_some_and(|(name, at)| *name == pacing.name && self.now < *at + pacing.margin());
+        let (phase, at, step) = if until <= self.now + interval {
             // The sleep takes all of the caller's time, so one more attempt decides.
-            pacing.step = Step::Asked;
-            (Phase::Try, until)
+            (Phase::Try, until, Step::Undelayed)
+        } else if has_just_handed_over {
+            // Two workers that take turns keep a lock busy, although each waits alone.
+            (Phase::Wait, self.now + interval, Step::Undelayed)
+        } else {
+            (Phase::Wait, self.now + pacing.lookup_delay(), Step::Sleeping)
         };
+        pacing.step = step;
         phases.pacing = Some(Box::new(pacing));
         self.begin_phase(caller, phase, at);
         true
@@ -138,7 +143,7 @@ impl Machine {
         let Some((_, expiry)) = granted.filter(|(claim, _)| claim.name == pacing.name) else {
             return false;
         };
-        if std::mem::replace(&mut pacing.step, Step::Granted) != Step::BehindLongHold {
+        if std::mem::replace(&mut pacing.step, Step::Undelayed) != Step::BehindLongHold {
             return false;
         }
         // An offer is not renewed, so half of its time stays for the caller's claim.

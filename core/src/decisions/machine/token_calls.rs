@@ -443,6 +443,9 @@ impl Machine {
         if response.as_ref().is_ok_and(|response| pending.may_hide_loss(response)) {
             self.log_records.extend(self.warnings.possibly_lost(&pending.name, self.now));
         }
+        if matches!(response, Ok(Response::Released(Released::HandedOn))) {
+            *self.waits.last_hand_over = Some((pending.name.clone(), self.now));
+        }
         let next = response
             .and_then(|response| pending.handle_response(response, self.expiries, self.now));
         // A missing permission is no outage, so the caller gets that error at once. An expired

@@ -39,6 +39,8 @@ pub(super) struct Waits {
     /// The ids of the wait loops to run at once, to decide their next request.
     woken: VecDeque<WaitLoopId>,
     due: BTreeSet<(Moment, u64)>,
+    /// The lock that this client has last released to a waiter, and when (`pacing.rs`).
+    pub(super) last_hand_over: Unhashed<Option<(Arc<str>, Moment)>>,
     /// The locks that this client held at a recent moment.
     held_names: Unhashed<Option<(Moment, BTreeSet<Arc<str>>)>>,
 }

@@ -501,6 +501,9 @@ impl Machine {
         servers: &dyn Servers,
     ) {
         match response {
+            Ok(Released::HandedOn) => {
+                *self.waits.last_hand_over = self.leases.name(id).map(|name| (name, self.now));
+            }
             Ok(Released::Unknown) => self.warn_of_possible_loss(id),
             Ok(Released::NotHeld) if self.warn_if_expired_in_release(id) => {
                 response = Ok(Released::Unknown);

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use crate::base::expiry::ExpirySupport;
+use crate::base::expiry::{ExpirySupport, TokenAction};
 use crate::base::options::LockOptions;
 use crate::decisions::attempt::WaitLimit;
 use crate::decisions::machine::test_fixture::{
     BUSY, CALL, HOUR, SECOND, START, Sent, Stage, granted, holder, inspection, lock, silence,
 };
-use crate::protocol::{Holder, Request, Response};
+use crate::protocol::{Holder, Released, Request, Response};
 
 const INTERVAL: Duration = Duration::from_millis(100);
 
@@ -22,7 +22,10 @@ fn held_for(time: Duration, waiters: u64) -> Response {
 
 /// Returns a stage whose acquire has found its lock taken at [`START`].
 fn after_first_attempt(interval: Duration, timeout: Duration) -> Stage {
-    let mut stage = Stage::new(HOUR, ExpirySupport::Stored);
+    fail_first_attempt(Stage::new(HOUR, ExpirySupport::Stored), interval, timeout)
+}
+
+fn fail_first_attempt(mut stage: Stage, interval: Duration, timeout: Duration) -> Stage {
     let options = LockOptions { poll_interval: Some(interval), ..LockOptions::default() };
     stage.acquire(CALL, &lock("a", options), WaitLimit::For(timeout), false);
     stage.run_due();
@@ -76,6 +79,18 @@ fn a_busy_lock_is_handed_over_at_once() {
         stage.respond(&attempt, granted(1, stage.now + 10 * SECOND));
         stage.acquired();
     }
+}
+
+#[test]
+fn a_worker_that_has_just_handed_the_lock_over_gets_it_back_at_once() {
+    let mut stage = Stage::new(HOUR, ExpirySupport::Stored);
+    stage.act_on_token(TokenAction::Release);
+    stage.run(|_| Ok(Response::Released(Released::HandedOn)));
+    let mut stage = fail_first_attempt(stage, INTERVAL, HOUR);
+    stage.advance(INTERVAL);
+    let [attempt] = stage.requests();
+    stage.respond(&attempt, granted(1, stage.now + 10 * SECOND));
+    stage.acquired();
 }
 
 #[test]
