@@ -119,11 +119,17 @@ module Fencelock
     # @api private
     def self.finalizer(handle, events, credentials)
       proc do
-        unless Fencelock.ending?
+        next if Fencelock.ending?
+
+        # A finalizer that joins a thread can hang for ever, so another thread stops the client's own.
+        Thread.new do
           events.stop
           Native.fencelock_client_free(handle)
           credentials&.stop
         end
+      rescue ThreadError
+        # Without a thread to spare, the client stays open until the process ends.
+        nil
       end
     end
 
