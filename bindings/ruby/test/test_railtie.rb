@@ -65,6 +65,33 @@ class TestRailtie < Minitest::Test
     assert_match(/acquired\nacquired\n.*invoice-17/, seen)
   end
 
+  # Each run has its own thread, as Ruby's conservative GC may find a lease on a stack that is still in use.
+  def test_a_forgotten_lease_expires_once_its_run_has_ended
+    seen = output(<<~RUBY, RAILS_ENV: "test")
+      Fencelock.logger = nil
+      Thread.abort_on_exception = true
+      client = Fencelock.client
+      lock = ->(name) { client.lock(name, ttl: 3) }
+      in_run = ->(&work) { Thread.new { Rails.application.executor.wrap(&work) && nil }.join }
+      Thread.new { lock.call("kept-service").acquire && nil }.join
+      acquired = Queue.new
+      Thread.new do
+        Rails.application.executor.wrap do
+          acquired << (lock.call("kept-running").acquire && nil)
+          sleep
+        end
+      end
+      acquired.pop
+      in_run.call { lock.call("kept-try").try_acquire && client.election("kept-leader", ttl: 3).campaign }
+      20.times do |number|
+        in_run.call { lock.call("lost-\#{number}").acquire && client.lock_all([lock.call("lost-set\#{number}")]).acquire }
+      end
+      Timeout.timeout(#{HANG_LIMIT}) { sleep(0.05) until client.list("lost-*").size < 10 }
+      puts client.list("kept-*").size
+    RUBY
+    assert_equal "4\n", seen
+  end
+
   def test_workers_of_puma_use_the_client_of_their_parent
     File.write(rackup = "#{Servers.folder}/config.ru", application("") + <<~RUBY)
       Fencelock.client.lock("a").synchronize { nil }

@@ -7,7 +7,8 @@ module Fencelock
   # {#check} before each step or register {#on_lost}, and pass {#fence} to the resource so that it rejects late writes.
   #
   # Release every lease, or use {Lock#synchronize}. If a forgotten lease is garbage-collected, a warning names the
-  # lock. The lease stays renewed until its client closes, as the program may still be working under it.
+  # lock. The lease stays renewed until its client closes, as the program may still be working under it. But the lease
+  # of a waiting `acquire` is left to expire once its Rails request or job has ended, or its own client waits for it.
   #
   # @example
   #   lease = client.lock("invoice-17").acquire
@@ -22,7 +23,8 @@ module Fencelock
     # A lease that is released inside a database transaction is *kept*: it stays held until the transaction ends. A
     # later acquire in that transaction gets the same lease again, which is a *loan*. `is_kept` tells whether the lease
     # is kept now, and `loans` counts the loans. They are in an object of their own, as a program may freeze the lease.
-    Custody = Struct.new(:is_kept, :loans)
+    # `run` is the Run that has acquired the lease, which the finalizer needs.
+    Custody = Struct.new(:is_kept, :loans, :run)
     private_constant :Custody
 
     # The lock's name, without the client's prefix.
@@ -44,20 +46,24 @@ module Fencelock
       @waited = Native.query(:fencelock_lease_waited_us, handle) / 1e6
       @loss_callbacks = nil
       @loss_report = nil
-      ObjectSpace.define_finalizer(self, self.class.finalizer(@handle_box, lock.renewing_client))
+      ObjectSpace.define_finalizer(self, self.class.finalizer(@handle_box, @custody, lock.renewing_client))
     end
 
     # @api private
-    def self.finalizer(handle_box, renewing_client)
+    def self.finalizer(handle_box, custody, renewing_client)
       proc do
         # At exit, the C library releases all locks, and no warning is due.
         if (handle = handle_box.pop) && !Fencelock.ending?
           renewing_client&.keep_until_closed if Native.query(:fencelock_lease_is_held, handle, :int32) != 0
           Native.fencelock_lease_forget(handle, nil)
-          Native.fencelock_lease_free(handle)
+          custody.run ? custody.run.take_forgotten(handle) : Native.fencelock_lease_free(handle)
         end
       end
     end
+
+    # Notes that the caller's run of Rails' executor has acquired the lease, if there is one.
+    # @api private
+    def note_run = (@custody.run = Run.current)&.add(@handle_box)
 
     # How many replicas had the lock when it was granted; 0 without `min_replicas`.
     def replicas = Native.query(:fencelock_lease_replicas, handle, :uint32)

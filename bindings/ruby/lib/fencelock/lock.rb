@@ -195,6 +195,7 @@ module Fencelock
 
       leases = []
       acquire_into(leases, timeout)
+      leases.first.note_run unless TRY.equal?(timeout)
       leases.pop
     ensure
       leases&.first&.release_nowait

@@ -67,6 +67,7 @@ module Fencelock
     def acquire_leases(timeout)
       held = []
       acquire_into(held, timeout)
+      held.first.members.each(&:note_run) unless Lock::TRY.equal?(timeout)
       Leases.new(held.first).tap { held.clear }
     ensure
       held&.each(&:release_nowait)

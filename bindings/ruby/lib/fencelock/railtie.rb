@@ -14,6 +14,7 @@ module Fencelock
     # The application's own initializers come later, so `Fencelock.logger=` in one of them wins.
     initializer "fencelock", after: :initialize_logger, before: :load_config_initializers do |app|
       Fencelock.logger = app.config.fencelock.logger || Rails.logger
+      app.executor.register_hook(Run::Hook)
       Fencelock.client_settings do
         {**app.config.fencelock.to_h.except(:logger).compact, fallback: ("memory:" if Rails.env.test?)}
       end
