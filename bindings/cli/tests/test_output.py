@@ -55,7 +55,7 @@ def test_show_lists_the_waiters_behind_the_lines_that_scripts_read(start: Start)
 
 
 def test_a_client_without_a_label_is_shown_by_host_and_process(start: Start) -> None:
-    holder = start("run", "a", "--label", "", "--", "sleep", "600")
+    holder = start("run", "a", "--", "sleep", "600")
     eventually(lambda: "has held" in fencelock("show", "a").stdout, "one holds")
     waiter = start("run", "a", "--label", "", "--", "sleep", "600")
     eventually(lambda: "1 wait" in fencelock("show", "a").stdout, "one waits")

@@ -22,7 +22,7 @@ def test_ls_show_doctor_and_exporter_see_a_holder(stage: Stage) -> None:
     stage.meet("command")
     assert "Größe" in fencelock("ls").stdout
     [holder] = json.loads(fencelock("show", "Größe", "--json").stdout)["holders"]
-    assert holder["label"].lower() == socket.gethostname().split(".")[0].lower()
+    assert holder["label"].split(" pid=")[0].lower() == socket.gethostname().split(".")[0].lower()
     doctor = fencelock("doctor")
     assert (doctor.returncode, bool(doctor.stdout), doctor.stderr) == (0, True, "")
     exporter = stage.begin(

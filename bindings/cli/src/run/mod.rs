@@ -104,7 +104,7 @@ pub(crate) struct Run {
     /// With --once-every, count the job as done only if the command exits with 0. That is the default
     #[arg(long, requires = "once_every", conflicts_with_all = ["shared", "slots"])]
     done_on_success: bool,
-    /// What `fencelock show` and `ls` show of the holder; by default the host's name
+    /// What `fencelock show` and `ls` show of the holder; by default the host and the process id
     #[arg(long)]
     label: Option<String>,
     /// Keep the state and outcome of the job's runs in this file, for the textfile collector of
@@ -342,7 +342,7 @@ impl Run {
     }
 
     fn lock(&self, client: &Client) -> Result<Lock, Error> {
-        let label = self.label.clone().unwrap_or_else(system::host);
+        let label = self.label.as_deref().unwrap_or_default();
         let is_on_disk =
             ["zookeeper", "kubernetes"].iter().any(|store| client.server().starts_with(store));
         let shortest = if is_on_disk { SHORTEST_TTL_ON_DISK } else { SHORTEST_TTL };

@@ -41,10 +41,6 @@ pub(super) fn exit_with(code: u32) -> u8 {
     u8::try_from(code).unwrap_or(u8::MAX)
 }
 
-pub(super) fn host() -> String {
-    rustix::system::uname().nodename().to_string_lossy().into_owned()
-}
-
 /// Returns the files that make a `file:` store treat this process as alive, while any process has
 /// them open.
 pub(super) fn liveness_files() -> Vec<File> {

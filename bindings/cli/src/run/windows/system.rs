@@ -3,7 +3,6 @@
 use std::fs::File;
 
 use windows_sys::Win32::Foundation::STATUS_CONTROL_C_EXIT;
-use windows_sys::Win32::System::SystemInformation::{ComputerNameDnsHostname, GetComputerNameExW};
 
 use crate::output::flush;
 
@@ -37,15 +36,6 @@ pub(super) fn exit_with(code: u32) -> u8 {
         fencelock::close_at_end();
         std::process::exit(code.cast_signed())
     })
-}
-
-#[expect(unsafe_code, reason = "the standard library does not know the host's name")]
-pub(super) fn host() -> String {
-    let (mut name, mut length) = ([0_u16; 256], 256);
-    // SAFETY: `name` has room for `length` UTF-16 code units.
-    let is_known =
-        unsafe { GetComputerNameExW(ComputerNameDnsHostname, name.as_mut_ptr(), &raw mut length) };
-    String::from_utf16_lossy(&name[..if is_known == 0 { 0 } else { length as usize }])
 }
 
 /// The command needs no files of a `file:` store, as Windows kills it with this process.
