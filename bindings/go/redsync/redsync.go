@@ -4,7 +4,7 @@
 //	"github.com/fencelock/fencelock/bindings/go/redsync/redis/goredis/v9"
 //
 // Keys and errors are redsync's, so old and new programs exclude each other. A mutex still expires unless it is
-// extended. Waiters get the lock in the order of their calls, and [Mutex.Fence] is a fencing token.
+// extended. A waiter joins a queue after its first retry delay, and [Mutex.Fence] is a fencing token.
 //
 // It differs from redsync in these ways:
 //   - The drop-in refuses pools from redigo, rueidis and valkey-go. It also refuses go-redis v8 and older. Instead,

@@ -1,9 +1,9 @@
-"""The interface of the package filelock, with a fair queue and fencing tokens.
+"""The interface of the package filelock, with a queue of waiters and fencing tokens.
 
 A holder takes two locks: a lease in a `file:` store, and then the operating system's lock on the
 lock file, which filelock takes, too: an `flock`, or a byte lock on Windows. So both packages
-exclude each other, as do users of different stores. Waiters of one store are served in order,
-without polling.
+exclude each other, as do users of different stores. A waiter sleeps for its `poll_interval` once,
+and then joins its store's queue.
 
 The store is the user's default one, unless `FENCELOCK_URL` is a `file:` or `memory:` URL. If it
 can't be used, such as without a home directory, a holder has only the operating system's lock, and

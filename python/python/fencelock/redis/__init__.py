@@ -9,7 +9,7 @@ __all__ = ["Lock"]
 
 
 class Lock(SyncDropIn, _LibraryLock):
-    """redis-py's `Lock` with a fair queue and a fencing token, `fence`.
+    """redis-py's `Lock` with a queue of waiters and a fencing token, `fence`.
 
     Arguments, methods and errors are those of redis-py. The key is the same, so the two locks
     exclude each other. Locks with the same server and login share one client of fencelock.

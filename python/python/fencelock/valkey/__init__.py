@@ -9,7 +9,7 @@ __all__ = ["Lock"]
 
 
 class Lock(SyncDropIn, _LibraryLock):
-    """valkey-py's `Lock` with a fair queue and a fencing token, `fence`.
+    """valkey-py's `Lock` with a queue of waiters and a fencing token, `fence`.
 
     It behaves like `fencelock.redis.Lock`, with the arguments, methods and errors of valkey-py.
     """
