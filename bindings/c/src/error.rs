@@ -90,6 +90,10 @@ impl Failure {
         Self::new(ErrorKind::WouldDeadlock, message)
     }
 
+    pub(crate) fn unsupported(message: &'static str) -> Self {
+        Self::new(ErrorKind::Unsupported, message)
+    }
+
     pub(crate) fn closed(message: &'static str) -> Self {
         Self::new(ErrorKind::Closed, message)
     }

@@ -2,18 +2,16 @@
 
 use std::ffi::c_char;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwapOption;
+use fencelock::Error;
 use fencelock::fenced::{self, ScriptCall};
-use fencelock::{Error, ErrorKind};
 
 use crate::boundary::{Out, data, name_text, run_export, run_value_export};
 use crate::buffer::{Buffer, fencelock_buffer};
 use crate::error::{Failure, fencelock_error};
 use crate::lease::{Lease, fencelock_lease};
 use crate::lease_set::Holding;
-use crate::log::warn_of_misuse;
 
 /// What a fenced call runs under: a lease or a set, or a lock's name with its prefix and a fencing token.
 pub(crate) enum Authority<'a> {
@@ -51,27 +49,16 @@ impl Authority<'_> {
 }
 
 /// Builds the fenced script's call for a lease and the other leases of its acquire that it still
-/// carries. If one script can't check all of their locks, the call checks only the first, and a
-/// warning is logged once per process.
+/// carries.
 fn call_under(
     lease: &Lease,
     mark: Option<&[u8]>,
     commands: &[Vec<&[u8]>],
 ) -> Result<ScriptCall, Error> {
-    static HAS_WARNED: AtomicBool = AtomicBool::new(false);
-    let refusal = match lease.carried_set().map(|set| set.inner.fenced_call(mark, commands)) {
-        Some(Err(error)) if error.kind() == ErrorKind::Unsupported => Some(error),
-        Some(result) => return result,
-        None => None,
-    };
-    let name = lease.inner.fenced_name(mark.is_some())?;
-    if let Some(refusal) = refusal
-        && !HAS_WARNED.swap(true, Ordering::Relaxed)
-    {
-        warn_of_misuse(&format!(
-            "a fenced write checks only {name:?}, the first of the lease's locks: {refusal}"
-        ));
+    if let Some(set) = lease.carried_set() {
+        return set.inner.fenced_call(mark, commands);
     }
+    let name = lease.inner.fenced_name(mark.is_some())?;
     fenced::script_call(&name, lease.inner.fence(), mark, commands)
 }
 
@@ -148,7 +135,7 @@ pub unsafe extern "C" fn fencelock_fenced_check(
 /// for a program that builds the script's call elsewhere. `has_mark` is 0 or not 0. Free `*name` with
 /// `fencelock_buffer_free`. Does not block. Any thread.
 ///
-/// Errors: as `fencelock_fenced_call`.
+/// Errors: as `fencelock_fenced_call`; `FENCELOCK_UNSUPPORTED` for a lease of several locks.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_lease_fenced_name(
     lease: *const fencelock_lease,
@@ -159,7 +146,7 @@ pub unsafe extern "C" fn fencelock_lease_fenced_name(
     run_export("fencelock_lease_fenced_name", error, || {
         let name = Out::new(name, "name")?;
         let lease = Lease::find(lease)?;
-        lease.check()?;
+        lease.check_for_one_token()?;
         name.set(Buffer::hand_out(lease.inner.fenced_name(has_mark != 0)?)?);
         Ok(())
     })

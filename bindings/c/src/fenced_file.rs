@@ -46,7 +46,8 @@ fn open(
 /// The file need not exist, but its folder must. Free `*file` with `fencelock_fenced_file_free`.
 /// Blocks on the file system. Any thread.
 ///
-/// Errors: as `fencelock_lease_check` and `fencelock_fenced_file_open`.
+/// Errors: as `fencelock_lease_check` and `fencelock_fenced_file_open`; `FENCELOCK_UNSUPPORTED` for a
+/// lease of several locks.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fencelock_lease_fenced_file(
     lease: *const fencelock_lease,
@@ -56,7 +57,7 @@ pub unsafe extern "C" fn fencelock_lease_fenced_file(
 ) -> i32 {
     run_export("fencelock_lease_fenced_file", error, || {
         let lease = Lease::find(lease)?;
-        lease.check()?;
+        lease.check_for_one_token()?;
         open(path, file, |path| lease.inner.fenced_file(path))
     })
 }

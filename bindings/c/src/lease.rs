@@ -98,6 +98,19 @@ impl Lease {
         self.carried()?.set(&self.inner).map(|(set, _)| set)
     }
 
+    /// Checks the lease for a write that presents only its own fencing token. Such a write would pass
+    /// although another lock of its acquire is lost.
+    pub(crate) fn check_for_one_token(&self) -> Result<(), Failure> {
+        self.check()?;
+        if self.carried_set().is_some() {
+            return Err(Failure::unsupported(
+                "the lease holds several locks, and this write can check only one; take the others \
+                 out with fencelock_lease_next, and write under the lock that protects the data",
+            ));
+        }
+        Ok(())
+    }
+
     /// This lease, followed by those that it carries.
     pub(crate) fn with_carried(&self) -> impl Iterator<Item = Arc<blocking::Lease>> + use<> {
         let carried = self.carried().map(|carried| carried.to_vec(&self.inner));

@@ -104,8 +104,8 @@ impl Kind for Call {
 /// With a set from `fencelock_lease_join`, the commands run only while every lease is still held,
 /// apart from those already released. That needs at most 500 locks, on one server and in one slot,
 /// and no mark: otherwise the call fails with `FENCELOCK_UNSUPPORTED`. The lease of several locks
-/// (`fencelock_options_add_lock`) is checked in the same way where that is possible. Otherwise the
-/// script checks only its first lock, and the first such call logs a warning.
+/// (`fencelock_options_add_lock`) is checked in the same way. To write under one of those locks,
+/// first take the others out with `fencelock_lease_next`.
 ///
 /// Errors: `FENCELOCK_LOST`, `FENCELOCK_NOT_HELD`. Without a mark, `FENCELOCK_UNSUPPORTED` if the
 /// lock lingers or is not on Redis. `FENCELOCK_INVALID_ARGUMENT`, also for a command that is empty,

@@ -223,14 +223,13 @@ static void a_set_only_refers_to_its_leases(void) {
 }
 
 // Whether a fenced call under this lease has the word among its keys and arguments.
-static int call_has_word(const fencelock_lease *lease, const char *mark, const char *word) {
+static int call_has_word(const fencelock_lease *lease, const char *word) {
   const char *const words[] = {"PING"};
   const fencelock_command ping = {1, words, NULL};
   fencelock_script_call *call = NULL;
   fencelock_command sent;
   int has = 0;
-  OK(fencelock_fenced_call(lease, NULL, 0, 0, mark, mark ? strlen(mark) : 0, &ping, 1, &call,
-                           &error));
+  OK(fencelock_fenced_call(lease, NULL, 0, 0, NULL, 0, &ping, 1, &call, &error));
   OK(fencelock_script_call_command(call, 0, &sent, &error));
   for (size_t i = 0; i < sent.count; i++)
     has |= sent.lengths[i] == strlen(word) && memcmp(sent.words[i], word, strlen(word)) == 0;
@@ -242,9 +241,14 @@ static void a_fenced_call_checks_every_lock(void) {
   fencelock_lease *first = acquire_all(client), *set = NULL;
   fencelock_script_call *call = NULL;
   OK(fencelock_lease_join(&first, 1, &set, &error));
-  CHECK(call_has_word(first, NULL, "plum") && call_has_word(set, NULL, "plum"));
-  // A mark can't stand for a set, but a first lease still gets its call.
-  CHECK(call_has_word(first, "mark", "mark"));
+  CHECK(call_has_word(first, "plum") && call_has_word(set, "plum"));
+  // No file, name or mark can stand for several locks.
+  fencelock_buffer *name = NULL;
+  fencelock_fenced_file *file = NULL;
+  EXPECT(FENCELOCK_UNSUPPORTED, fencelock_lease_fenced_file(first, "/none/a", &file, &error));
+  EXPECT(FENCELOCK_UNSUPPORTED, fencelock_lease_fenced_name(first, 0, &name, &error));
+  EXPECT(FENCELOCK_UNSUPPORTED,
+         fencelock_fenced_call(first, NULL, 0, 0, "mark", 4, NULL, 0, &call, &error));
   EXPECT(FENCELOCK_UNSUPPORTED,
          fencelock_fenced_call(set, NULL, 0, 0, "mark", 4, NULL, 0, &call, &error));
   LOST("pear", fencelock_fenced_check(set, NULL, 0, 0, "pear", 4, &error));
