@@ -29,12 +29,18 @@
 // Times are in ms, unless a name says otherwise. The timeout FENCELOCK_FOREVER is no limit.
 // Threads. Every function may be called from any thread, but not from a signal handler. Several
 //   threads may use one handle at the same time. If a thread frees it, running calls continue to
-//   their end.
+//   their end. No function is a cancellation point: pthread_cancel acts after the call has
+//   returned, at the thread's next such point. To end a wait, use a fencelock_cancel.
 // Callbacks for losses and the log run on a thread of fencelock, one at a time. There, functions
 //   that block fail with FENCELOCK_WOULD_DEADLOCK. No callback may throw.
 // Fork. A child can use the parent's clients and options: its clients reconnect. Leases stay
 //   with the parent. In the child they are lost (FENCELOCK_LOSS_FORKED), and freeing them leaves
 //   the lock as it is. Events, callbacks and running operations also stay with the parent.
+// Exit. `exit` and a return from `main` stop the callbacks, and give the releases that have begun up
+//   to 1.2 s. Exit handlers and destructors can still use and release their leases. A lease that is
+//   left is released only if no write can follow: on Linux with glibc, after stdio is flushed, and if
+//   no other thread or child process is left. Otherwise it expires, as after `_exit`, `exec` or a
+//   crash. fencelock's threads end once all clients and leases are freed.
 
 
 #ifndef FENCELOCK_H
@@ -701,9 +707,6 @@ int32_t fencelock_cancel_free(fencelock_cancel *cancel);
  * `FENCELOCK_URL`. `options` may be NULL for the defaults, and may be freed or changed after the
  * call. On success, free `*client` with `fencelock_client_free`. Any thread.
  *
- * When the process ends by a return from `main` or by `exit`, its clients are closed as by
- * `fencelock_client_close`, and callbacks are no longer called.
- *
  * After a `fork`, the child's copy reconnects at its first use. Leases stay with the parent.
  *
  * Errors: `FENCELOCK_INVALID_ARGUMENT` for a URL that can't be read or options out of range,
@@ -1191,7 +1194,7 @@ int32_t fencelock_fenced_check(const fencelock_lease *lease,
  * for a program that builds the script's call elsewhere. `has_mark` is 0 or not 0. Free `*name` with
  * `fencelock_buffer_free`. Does not block. Any thread.
  *
- * Errors: as `fencelock_fenced_call`.
+ * Errors: as `fencelock_fenced_call`; `FENCELOCK_UNSUPPORTED` for a lease of several locks.
  */
 int32_t fencelock_lease_fenced_name(const fencelock_lease *lease,
                                     int32_t has_mark,
@@ -1211,7 +1214,8 @@ int32_t fencelock_lease_confirm(const fencelock_lease *lease, fencelock_error **
  * The file need not exist, but its folder must. Free `*file` with `fencelock_fenced_file_free`.
  * Blocks on the file system. Any thread.
  *
- * Errors: as `fencelock_lease_check` and `fencelock_fenced_file_open`.
+ * Errors: as `fencelock_lease_check` and `fencelock_fenced_file_open`; `FENCELOCK_UNSUPPORTED` for a
+ * lease of several locks.
  */
 int32_t fencelock_lease_fenced_file(const fencelock_lease *lease,
                                     const char *path,
@@ -2317,8 +2321,8 @@ int32_t fencelock_fenced_call_packed(const fencelock_lease *lease,
  * With a set from `fencelock_lease_join`, the commands run only while every lease is still held,
  * apart from those already released. That needs at most 500 locks, on one server and in one slot,
  * and no mark: otherwise the call fails with `FENCELOCK_UNSUPPORTED`. The lease of several locks
- * (`fencelock_options_add_lock`) is checked in the same way where that is possible. Otherwise the
- * script checks only its first lock, and the first such call logs a warning.
+ * (`fencelock_options_add_lock`) is checked in the same way. To write under one of those locks,
+ * first take the others out with `fencelock_lease_next`.
  *
  * Errors: `FENCELOCK_LOST`, `FENCELOCK_NOT_HELD`. Without a mark, `FENCELOCK_UNSUPPORTED` if the
  * lock lingers or is not on Redis. `FENCELOCK_INVALID_ARGUMENT`, also for a command that is empty,

@@ -104,9 +104,10 @@ fn a_forked_child_has_no_lease(stage: &Stage) {
     stage.assert_nothing_left("y");
 }
 
+/// The exit releases the lease, or leaves it to expire if the driver has other threads.
 fn exit_of_a_holder(stage: &Stage) {
     let (holder, waiter) = (stage.party(0), stage.party(1));
-    holder.acquire("x").lease();
+    holder.acquire("x").ttl(renewed_ttl(stage)).lease();
     let waiting = waiter.acquire("x").start();
     stage.await_queue("x", 1);
     let status = holder.exit();

@@ -211,10 +211,11 @@ pub use {
     native::net::runtime_cas::add_runtime_cas,
     process::descriptor::RawFd as Descriptor,
     process::event_loop::EventLoop,
-    process::exit::{close_at_end, is_ending as process_is_ending},
+    process::exit::{close_at_end, is_ending as process_is_ending, run_without_program_code},
     process::fork::generation as fork_generation,
     process::per_process::PerProcess,
     process::signals::{SignalMask, forward_raised_signals, without_sigpipe},
+    process::system::without_cancellation,
     process::threads::spawn_thread,
     protocol::redis::eviction::{Eviction, Hazard, eviction, eviction_remedy, hazard},
 };

@@ -1,5 +1,5 @@
-//! A program that calls `exit` leaves no lock behind. The conformance suite tests a return from
-//! `main`, in every language.
+//! A program that calls `exit` finishes its releases. It begins no others while another thread
+//! could still write. C's tests have the programs without other threads.
 
 #![expect(
     clippy::unwrap_used,
@@ -30,15 +30,27 @@ fn run_alone(test: &str, stage: &Stage) -> Option<i32> {
 }
 
 #[test]
-fn exit_releases_leases_that_are_never_dropped() {
+fn exit_beside_a_thread_frees_only_what_was_released() {
     if let Ok(url) = std::env::var(URL) {
         let client = Client::connect(&url).unwrap();
-        std::mem::forget(client.lock("a").ttl(LONG_TTL).acquire().unwrap());
+        let _held = client.lock("held").ttl(LONG_TTL).acquire().unwrap();
+        drop(client.lock("dropped").ttl(LONG_TTL).acquire().unwrap());
+        drop(
+            client
+                .lock("lingering")
+                .ttl(LONG_TTL)
+                .linger(Duration::from_secs(1))
+                .acquire()
+                .unwrap(),
+        );
+        // The runner may run its only test on the main thread.
+        std::thread::spawn(std::thread::park);
         exit(3);
     }
     let stage = Stage::new();
-    assert_eq!(run_alone("exit_releases_leases_that_are_never_dropped", &stage), Some(3));
-    eventually("the lock is free", || stage.is_clean("a"));
+    assert_eq!(run_alone("exit_beside_a_thread_frees_only_what_was_released", &stage), Some(3));
+    eventually("the locks are free", || stage.is_clean("dropped") && stage.is_clean("lingering"));
+    assert!(!stage.is_clean("held"));
 }
 
 #[test]
@@ -60,23 +72,31 @@ fn exit_says_how_many_locks_it_leaves() {
     let stage = Stage::new();
     let errors = output_of("exit_says_how_many_locks_it_leaves", &stage).stderr;
     let errors = String::from_utf8_lossy(&errors);
-    assert!(errors.contains("confirmed the release of 2 locks"), "{errors}");
+    assert!(errors.contains("confirmed the release of 1 lock"), "{errors}");
 }
 
 #[test]
-fn exit_from_a_loss_callback_releases_other_leases() {
+fn exit_from_a_loss_callback_frees_only_what_was_released() {
     if let Ok(url) = std::env::var(URL) {
         let client = Client::connect(&url).unwrap();
-        let _other = client.lock("a").ttl(LONG_TTL).acquire().unwrap();
+        let [_held, dropped] =
+            ["held", "a"].map(|name| client.lock(name).ttl(LONG_TTL).acquire().unwrap());
         let lost = client.lock("b").max_hold(Duration::from_millis(50)).acquire().unwrap();
         // The callback runs on the engine's thread, which is needed to close clients at exit.
-        lost.on_lost(|_| exit(4));
+        lost.on_lost(|_| {
+            drop(dropped);
+            exit(4)
+        });
         std::thread::sleep(HANG_LIMIT);
         exit(5);
     }
     let stage = Stage::new();
-    assert_eq!(run_alone("exit_from_a_loss_callback_releases_other_leases", &stage), Some(4));
+    assert_eq!(
+        run_alone("exit_from_a_loss_callback_frees_only_what_was_released", &stage),
+        Some(4)
+    );
     eventually("the lock is free", || stage.is_clean("a"));
+    assert!(!stage.is_clean("held"));
 }
 
 /// The server runs the acquire only after the program has dropped the client that would read the reply.

@@ -236,7 +236,10 @@ export declare class Port {
   constructor(numbers: Float64Array, deliver: (count: number, others: unknown[] | null) => void)
   /** Cancels an operation, unless its outcome was delivered. It leaves nothing behind. */
   cancel(number: number): void
-  /** Closes every client of this environment, and waits up to 1.2 s for that. */
+  /**
+   * Cancels this environment's operations, and waits up to 1.2 s for the releases that have begun.
+   * Leases that are held stay held, and later exit handlers can still release them.
+   */
   end(): void
 }
 

@@ -4,7 +4,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fencelock::completion::{self, Operation};
 use fencelock::{Error, EventLoop, HeldLocks, LossReason, blocking};
@@ -142,10 +142,15 @@ impl Port {
         self.0.remove_operation(number);
     }
 
-    /// Closes every client of this environment, and waits up to 1.2 s for that.
+    /// Cancels this environment's operations, and waits up to 1.2 s for the releases that have begun.
+    /// Leases that are held stay held, and later exit handlers can still release them.
     #[napi(catch_unwind)]
     pub fn end(&self) {
-        self.0.shut_down();
+        if self.0.stop_operations() {
+            self.0.close_clients(|client, closed| client.begin_close_at_exit(closed));
+            // No loop reads this queue. Without it, a late release would not begin.
+            self.0.queue.replace(Completions::new().ok());
+        }
     }
 }
 
@@ -335,27 +340,36 @@ impl Inner {
         }
     }
 
-    /// Ends the environment: cancels its operations, and closes every client.
-    fn shut_down(&self) {
-        let Some(queue) = self.queue.take() else { return };
+    /// Cancels all operations, and drops their queue, as the clients would otherwise wait for
+    /// responses that no loop reads. Returns false if there is no queue.
+    fn stop_operations(&self) -> bool {
+        let Some(_queue) = self.queue.take() else { return false };
         log::unlisten(self.listener);
         if let Some(watch) = self.watch.take() {
             watch.stop();
         }
         self.operations.take();
-        // Drop the queue first. Otherwise the clients would wait for responses that no loop reads.
-        drop(queue);
+        true
+    }
+
+    /// Closes all clients at the same time, and waits up to [`CLOSE_TIMEOUT`] for that.
+    fn close_clients(&self, begin_close: impl Fn(&blocking::Client, Box<dyn FnOnce(()) + Send>)) {
         let (closed_sender, closed) = mpsc::channel();
-        for client in self.clients.take().into_values() {
+        for client in self.clients.borrow().values() {
             let closed_sender = closed_sender.clone();
-            client.begin_close(Duration::ZERO, move |()| {
-                let _ = closed_sender.send(());
-            });
+            begin_close(client, Box::new(move |()| drop(closed_sender)));
         }
         drop(closed_sender);
-        let deadline = Instant::now() + CLOSE_TIMEOUT;
-        while closed.recv_timeout(deadline.saturating_duration_since(Instant::now())).is_ok() {}
-        // Closing the clients has ended these leases.
+        // Nothing is ever sent: the wait ends when the last sender is dropped.
+        let _: std::result::Result<(), _> = closed.recv_timeout(CLOSE_TIMEOUT);
+    }
+
+    /// Ends the environment, and releases its leases. By now, Node has run its exit handlers, stopped
+    /// its workers, and finished its writes to files.
+    fn shut_down(&self) {
+        self.stop_operations();
+        self.close_clients(|client, closed| client.begin_close(Duration::ZERO, closed));
+        self.clients.take();
         self.sets.take();
         self.leases.take();
     }

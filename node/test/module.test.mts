@@ -137,16 +137,25 @@ test("a short lease is guarded although a long one was there before", async () =
     assert.equal(output, "true true\n", errors);
 });
 
-test("process.exit() releases a lease although the server has forgotten its scripts", async () => {
+test("an exit handler releases a lease although the server has forgotten its scripts", async () => {
     const program = `${BEGIN}
         const client = await connect();
         await client.lock("exit").using(() => {});
-        await client.lock("exit", { ttl: 600_000 }).acquire();
+        const lease = await client.lock("exit", { ttl: 600_000 }).acquire();
+        process.on("exit", () => void lease.release());
         const socket = (await import("node:net")).connect(${server.port}, "127.0.0.1");
         socket.on("data", () => process.exit()).write("SCRIPT FLUSH\\r\\n");`;
     const { code, errors } = await run(server.url, program);
     assert.equal(code, 0, errors);
     await eventually(async () => (await server.command("EXISTS exit")) === ":0", "the release");
+});
+
+test("a lease lasts through the exit handlers, and is then left to expire", async () => {
+    const program = `${BEGIN}
+        const lease = await (await connect()).lock("kept", { ttl: 600_000 }).acquire();
+        process.on("exit", () => console.log(lease.isHeld()));`;
+    const { output, errors } = await run(server.url, program);
+    assert.deepEqual([output, await server.command("EXISTS kept")], ["true\n", ":1"], errors);
 });
 
 test("a module of another version is refused", async () => {

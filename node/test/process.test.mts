@@ -1,5 +1,9 @@
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { open } from "node:fs/promises";
+import { join } from "node:path";
 import { test } from "node:test";
+import { temporaryFolder } from "./project.mjs";
 import {
     client,
     eventually,
@@ -131,27 +135,64 @@ test("a log listener that throws does not keep outcomes from waiting callers", a
 });
 
 for (const kill of ["process.kill(process.pid)", 'kill(process.pid, "SIGINT")', "process.kill(process.pid, 9)"]) {
-    test(`an exit handler that calls ${kill} leaves no lease behind`, async () => {
+    test(`an exit handler that calls ${kill} frees only what was released`, async () => {
         // The handler and the reference to `kill` are older than the package's own listener.
         const program = `import { kill } from "node:process";
             process.on("exit", () => ${kill});
             const client = await (await import("fencelock")).connect(undefined, ${JSON.stringify(PATIENT)});
-            globalThis.lease = await client.lock("killed at the exit", { ttl: ${LONG_TTL} }).acquire();
+            globalThis.lease = await client.lock(${JSON.stringify(kill)}, { ttl: ${LONG_TTL} }).acquire();
+            (await client.lock("killed at the exit", { ttl: ${LONG_TTL} }).acquire()).release();
             process.exit();`;
         const { signal, errors } = await run(server.url, program);
         assert.notEqual(signal, null, errors);
         await released("killed at the exit");
+        // Workers and writes to files go on until the signal arrives.
+        assert.notEqual((await client.inspect(kill)).holder, null);
     });
 }
 
-test("an exit handler that is prepended later, and kills the process, leaves no lease behind", async () => {
+test("an exit handler that is prepended later, and kills the process, lets a release finish", async () => {
     const program = `${CONNECT}
-        globalThis.lease = await client.lock("killed first", { ttl: ${LONG_TTL} }).acquire();
+        (await client.lock("killed first", { ttl: ${LONG_TTL} }).acquire()).release();
         process.prependListener("exit", () => process.kill(process.pid));
         process.exit();`;
     const { signal, errors } = await run(server.url, program);
     assert.equal(signal, "SIGTERM", errors);
     await released("killed first");
+});
+
+for (const thread of ["the main thread", "a worker"]) {
+    test(`a lease outlasts a write to a file that is under way when ${thread} exits`, async () => {
+        // The write is larger than a pipe, and so lasts until this test has read it.
+        const pipe = join(temporaryFolder(), "pipe");
+        execFileSync("mkfifo", [pipe]);
+        const writer = `(async () => {
+            const fs = process.getBuiltinModule("node:fs");
+            const client = await (await import("fencelock")).connect(undefined, ${JSON.stringify(PATIENT)});
+            globalThis.lease = await client.lock("${thread}", { ttl: ${LONG_TTL} }).acquire();
+            fs.write(fs.openSync("${pipe}", "w"), Buffer.alloc(2 ** 22), () => {});
+            while ((await client.inspect("${thread}")).waiters === 0);
+            process.exit();
+        })();`;
+        const worker = `new (await import("node:worker_threads")).Worker(${JSON.stringify(writer)}, { eval: true });`;
+        const ended = runToExit(thread === "a worker" ? worker : writer);
+        await using reader = await open(pipe);
+        await reader.read(Buffer.alloc(1));
+        const waiting = client.lock(thread).acquire();
+        // An early release would come within this time.
+        assert.equal(await Promise.race([waiting, new Promise((later) => setTimeout(later, 300, "waits"))]), "waits");
+        await reader.readFile();
+        await ended;
+        await (await waiting).release();
+    });
+}
+
+test("process.exit() leaves a lease to expire while a child process may still write", async () => {
+    await runToExit(`${CONNECT}
+        await client.lock("beside a child", { ttl }).acquire();
+        (await import("node:child_process")).spawn("cat").stdin.write("unwritten");
+        process.exit();`);
+    assert.notEqual((await client.inspect("beside a child")).holder, null);
 });
 
 test("a lease outlasts an exit handler's signals that don't end the process", async () => {

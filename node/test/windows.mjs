@@ -1,5 +1,5 @@
 // A smoke test of the native module on Windows. scripts/test/windows.sh runs it under Wine, with a server in FENCELOCK_URL.
-// With the argument `return` or `exit`, the process ends while it holds a lease. With `look`, it expects that lock to be free.
+// With the argument `return` or `exit`, the process ends while it holds or releases a lease. With `look`, it expects that lock to be free.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -12,6 +12,7 @@ const client = await connect();
 const step = isMainThread ? process.argv[2] : "exit";
 const left = await client.lock("left", { ttl: 600_000 }).acquire({ timeout: HANG_LIMIT });
 if (step === "exit") {
+    process.on("exit", () => void left.release());
     process.exit();
 }
 if (step !== "return") {

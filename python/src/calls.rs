@@ -16,6 +16,7 @@ use pyo3::types::PyDict;
 use crate::client::Client;
 use crate::error::{make_exception, to_exception};
 use crate::hooks::call_hook;
+use crate::lease::Lease;
 
 /// Whether the interpreter is about to exit, after which no new operation may start.
 static EXITING: AtomicBool = AtomicBool::new(false);
@@ -115,10 +116,7 @@ pub(crate) fn run_checked_wait<T: Send>(
     lock: Option<Py<PyAny>>,
     work: impl FnOnce(Interrupt<'_>) -> Result<T, Error> + Send,
 ) -> PyResult<T> {
-    let lock = match lock {
-        Some(lock) if !is_main_thread(py)? => lock,
-        _ => return run_wait(py, work),
-    };
+    let Some(lock) = lock else { return run_wait(py, work) };
     let (mut raised, mut checked_at) = (None, None::<Instant>);
     let mut is_stalled = || {
         let is_due = MAIN_ENDED.load(Ordering::Relaxed) == fork_generation()
@@ -190,17 +188,24 @@ fn is_main_thread(py: Python<'_>) -> PyResult<bool> {
     Ok(main)
 }
 
-/// Begins the exit: no operation begins any more, and all clients are closed at the same time.
+/// Begins the exit: no operation begins any more. The `held` leases are never collected, so that
+/// the interpreter's last collection doesn't treat them as discarded.
 #[pyfunction]
-pub(crate) fn close_all(py: Python<'_>, clients: Vec<Bound<'_, Client>>) {
+pub(crate) fn begin_exit(held: Vec<Py<Lease>>) {
     EXITING.store(true, Ordering::Relaxed);
+    std::mem::forget(held);
+}
+
+/// Closes all clients at the same time. Leases that are held stay held.
+#[pyfunction]
+pub(crate) fn close_at_exit(py: Python<'_>, clients: Vec<Bound<'_, Client>>) {
     let clients: Vec<_> = clients.into_iter().map(|client| client.get().inner.clone()).collect();
     py.detach(|| {
         // The engine closes the clients: a process at its limits could start no thread for that.
         let mut closing = Vec::new();
         for client in &clients {
             let (sender, closed) = oneshot();
-            client.begin_close(Duration::ZERO, move |()| sender.send(()));
+            client.begin_close_at_exit(move |()| sender.send(()));
             closing.push(closed);
         }
         for closed in closing {

@@ -288,6 +288,13 @@ impl Client {
         Ok(())
     }
 
+    /// As `begin_close`, for the interpreter's exit: leases that are held stay held.
+    #[pyo3(signature = (port, number, /))]
+    fn begin_close_at_exit(&self, port: &Port, number: u64) {
+        let done = port.outcomes.done_callback(number);
+        self.inner.begin_close_at_exit(move |()| done(Ok(())));
+    }
+
     /// Ends every wait, releases every lease and closes the connections. Holders have `grace`
     /// seconds to release their leases first.
     #[pyo3(signature = (grace=0.0, /))]

@@ -29,7 +29,7 @@ mod _native {
     use pyo3::prelude::*;
 
     #[pymodule_export]
-    use super::calls::{close_all, note_main_thread_ended};
+    use super::calls::{begin_exit, close_at_exit, note_main_thread_ended};
     #[pymodule_export]
     use super::client::{Client, detached_name, resolve_url};
     #[pymodule_export]

@@ -1,4 +1,4 @@
-"""After the main thread ends, other threads keep their locks, and no deadlock blocks the exit."""
+"""After the main thread ends, other threads keep their locks, and no wait blocks the exit."""
 
 import signal
 import sys
@@ -11,7 +11,6 @@ import pytest
 
 import fencelock
 from conftest import HANG_LIMIT, Program, eventually
-from fencelock._process._no_gil import NO_GIL
 
 pytestmark = pytest.mark.ci
 
@@ -20,6 +19,7 @@ import asyncio, signal, sys, threading, time
 from concurrent.futures import ThreadPoolExecutor
 import fencelock, fencelock.aio
 
+fencelock._process._ending.WAIT_LIMIT = 0.2
 client = fencelock.connect()
 lock = client.lock(sys.argv[1], ttl=600)
 
@@ -81,75 +81,41 @@ slots = client.lock(sys.argv[1], slots=2)
 leases = slots.acquire(), slots.acquire()
 threading.Thread(target=work, args=[slots]).start()
 """,
-    "beside an idle daemon thread": """
-fencelock._process._ending.DAEMON_GRACE = 0.5
-threading.Thread(target=threading.Event().wait, daemon=True).start()
-lease = lock.acquire()
-threading.Thread(target=work).start()
-""",
-    "a thread that another one joins": "lease = lock.acquire(); beside(joining, work)",
     "a daemon thread that another one joins": """
 lease = lock.acquire()
 beside(joining, work, True)
 """,
-    "a joined thread, beside a busy daemon thread": """
-fencelock._process._ending.DAEMON_GRACE = 0.5
-threading.Thread(target=time.sleep, args=[600], daemon=True).start()
+    "beside a thread that keeps running": """
 lease = lock.acquire()
-beside(joining, work)
+waiter = beside(work)
+beside(lambda: [waiter.join(0.01) for _ in iter(waiter.is_alive, False)])
 """,
-    "a thread that the holder joins": "beside(lock(joining), work)",
-    "a future whose result a thread awaits": """
+    "an exit handler": "import atexit; lease = lock.acquire(); atexit.register(work)",
+    "a task of an exit handler": """
+import atexit
 lease = lock.acquire()
-beside(ThreadPoolExecutor().submit(work).result)
+atexit.register(lambda: asyncio.run(awork()))
 """,
     "a task": "lease = lock.acquire(); beside(asyncio.run, awork())",
-    "a task, in a thread that another one joins": """
-lease = lock.acquire()
-beside(joining, lambda: asyncio.run(awork()))
-""",
-    "a task of a group": """
-async def main():
-    async with asyncio.TaskGroup() as group:
-        group.create_task(awork())
-
-lease = lock.acquire()
-beside(asyncio.run, main())
-""",
-    "a task, after another one of its loop": """
-async def main():
-    lease = await asyncio.create_task(fencelock.aio.connect(lazy=True).lock(sys.argv[1]).acquire())
-    await awork()
-
-beside(asyncio.run, main())
-""",
     "a task of trio": "import trio; lease = lock.acquire(); beside(trio.run, awork)",
     "a task of uvloop": """
 import uvloop
-fencelock._process._ending.DAEMON_GRACE = 0.5
 lease = lock.acquire()
 beside(uvloop.run, awork())
 """,
 }
 
-NEEDS_FRAMES = ("join", "future", "group", "trio", "its loop")
-
 
 @pytest.mark.server
 @pytest.mark.parametrize("waits", DEADLOCKED_WAITERS)
 def test_wait_for_the_lock_of_an_ended_thread_fails(
-    program: Callable[[str], Program], client: fencelock.Client, name: str, waits: str
+    program: Callable[[str], Program], name: str, waits: str
 ) -> None:
-    if NO_GIL and any(word in waits for word in NEEDS_FRAMES):
-        pytest.skip("without the GIL, the frames of other threads can't be read")
-    if sys.platform != "linux" and ("trio" in waits or "uvloop" in waits):
-        pytest.skip("the loop is only recognized or installed on Linux")
-    if sys.platform == "win32" and ("a group" in waits or "another one of its loop" in waits):
-        pytest.skip("on Windows, a loop counts only if its tasks do nothing but wait for locks")
+    if sys.platform != "linux" and "uvloop" in waits:
+        pytest.skip("the loop is only installed on Linux")
     code, output = program(BEGIN + DEADLOCKED_WAITERS[waits]).end()
     assert (code, output.count("\n")) == (0, 1), output
     assert output.startswith(f"WouldDeadlockError lock {name!r}: "), output
-    assert client.inspect(name).holder is None
 
 
 DROP_INS = """
@@ -161,7 +127,7 @@ def report(function, *args):
     try:
         function(*args)
     except Exception as error:
-        print(type(error).__name__, "would never end" in str(error), flush=True)
+        print(type(error).__name__, "from exiting" in str(error), flush=True)
 
 def renewed(library=redis, kind=fencelock.redis):
     return kind.Lock(library.from_url(URL), sys.argv[1], renew=True)
@@ -201,76 +167,6 @@ def test_wait_in_a_drop_in_fails(
     code, error = IN_DROP_IN[waits]
     begin = BEGIN + DROP_INS.format(folder=str(tmp_path))
     assert program(begin + code).end() == (0, f"{error} True\n")
-
-
-RELEASED_LATER = {
-    "by a timer of the loop": """
-async def main():
-    asyncio.get_running_loop().call_later(2.5, lease.release)
-    await awork()
-
-beside(asyncio.run, main())
-""",
-    "by a timer of trio": """
-import trio
-
-async def main():
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(awork)
-        await trio.sleep(2.5)
-        lease.release()
-
-beside(trio.run, main)
-""",
-    "after a message on a socket": """
-import socket, subprocess
-
-async def main():
-    ours, theirs = socket.socketpair()
-    ours.setblocking(False)
-    waiter = asyncio.create_task(awork())
-    sleep = [sys.executable, "-c", "import time; time.sleep(2.5)"]
-    with theirs:
-        child = subprocess.Popen(sleep, stdout=theirs)
-    with ours, child:
-        await asyncio.get_running_loop().sock_recv(ours, 1)
-    lease.release()
-    await waiter
-
-beside(asyncio.run, main())
-""",
-    "after a wait with a timeout": """
-async def main():
-    waiter = asyncio.create_task(awork())
-    try:
-        await fencelock.aio.connect(lazy=True).lock(sys.argv[1]).acquire(timeout=2.5)
-    except fencelock.AcquireTimeoutError:
-        lease.release()
-    await waiter
-
-beside(asyncio.run, main())
-""",
-    "after a join with a timeout": "beside(lambda: (beside(work).join(2.5), lease.release()))",
-    "after an event that a daemon thread sets": """
-done = threading.Event()
-beside(lambda: (time.sleep(2.5), done.set()), daemon=True)
-beside(joining, lambda: (done.wait(), lease.release()))
-beside(work)
-""",
-}
-
-
-@pytest.mark.server
-@pytest.mark.unix("a socket as a child's output")
-@pytest.mark.parametrize("released", RELEASED_LATER)
-def test_wait_continues_while_a_thread_can_wake_up(
-    program: Callable[[str], Program], released: str
-) -> None:
-    # Without the GIL, a loop's timers can't be read, so only the usual grace period protects them.
-    grace = 10 if NO_GIL and released == "by a timer of the loop" else 0.2
-    begin = f"{BEGIN}fencelock._process._ending.DAEMON_GRACE = {grace}\nlease = lock.acquire()\n"
-    code, output = program(begin + RELEASED_LATER[released]).end()
-    assert (code, output.splitlines()[-1]) == (0, "worked"), output
 
 
 IN_A_CHAIN = """
@@ -334,55 +230,13 @@ def test_wait_for_the_slot_of_another_process_continues(
     with client.lock(name, slots=2):
         running = program(BEGIN + ONE_SLOT)
         eventually(lambda: client.inspect(name).waiters == 1, "the waiter")
-        # Give the watcher time for several checks.
+        # Give the wait time for several checks.
         time.sleep(1)
     assert running.end() == (0, "worked\n")
 
 
-STORED_DEEP = """
-fencelock._process._ending.DAEMON_GRACE = 600
-state = {"a": {"b": {"c": {"d": {"e": [lock.acquire()]}}}}}
-
-def keep():
-    sys.stdin.readline()
-    print("held", state["a"]["b"]["c"]["d"]["e"][0].is_held(), flush=True)
-    state["a"]["b"]["c"]["d"]["e"][0].release()
-
-threading.Thread(target=keep, daemon=True).start()
-threading.Thread(target=work).start()
-"""
-
-
-def test_lease_of_a_daemon_thread_is_kept_wherever_it_is_stored(
-    program: Callable[[str], Program], client: fencelock.Client, name: str
-) -> None:
-    running = program(BEGIN + STORED_DEEP)
-    eventually(lambda: client.inspect(name).waiters == 1, "the waiter")
-    # Give the watcher time for several checks.
-    time.sleep(2)
-    output = running.process.communicate("\n", timeout=HANG_LIMIT)[0]
-    assert output == "held True\nworked\n", "[broken promise] released under a working thread"
-
-
-BESIDE_A_RUNNING_THREAD = """
-import logging
-logging.basicConfig(stream=sys.stdout, format="%(message)s")
-fencelock._process._ending.DAEMON_GRACE = 0.2
-lease = lock.acquire()
-threading.Thread(target=work).start()
-threading.Thread(target=lambda: (sys.stdin.readline(), lease.release())).start()
-"""
-
-
-def test_wait_beside_a_running_thread_is_logged(
-    program: Callable[[str], Program], name: str
-) -> None:
-    running = program(BEGIN + BESIDE_A_RUNNING_THREAD)
-    assert running.line().startswith(f"lock {name!r}: a thread waits for it")
-    assert running.process.communicate("\n", timeout=HANG_LIMIT)[0] == "worked\n"
-
-
 IN_USE_BY_A_THREAD = """
+fencelock._process._ending.WAIT_LIMIT = 600
 lease = lock.acquire()
 
 def keep():
@@ -401,46 +255,29 @@ def test_lease_in_use_by_another_thread_is_kept(
 ) -> None:
     running = program(BEGIN + IN_USE_BY_A_THREAD)
     eventually(lambda: client.inspect(name).waiters == 1, "the waiter")
-    # Give the watcher time for several checks.
+    # Give the wait time for several checks.
     time.sleep(1.5)
     assert running.process.communicate("\n", timeout=HANG_LIMIT)[0] == "held True\nworked\n"
 
 
-PASSED_ON = {
-    "to a thread that waits for another lock": """
-def keep(lease):
-    with client.lock(sys.argv[1] + "-2"):
-        print("held", lease.is_held(), flush=True)
-    lease.release()
+HELD_BY_A_RUNNING_THREAD = """
+def keep():
+    with lock:
+        beside(work)
+        sys.stdin.readline()
 
-threading.Thread(target=keep, args=[lock.acquire()]).start()
-""",
-    "to a daemon thread": """
-fencelock._process._ending.DAEMON_GRACE = 600
-
-def keep(order):
-    with client.lock(sys.argv[1] + "-2"):
-        print("held", order.lease.is_held(), flush=True)
-    order.lease.release()
-
-order = threading.Event()
-order.lease = lock.acquire()
-threading.Thread(target=keep, args=[order], daemon=True).start()
-del order
-""",
-}
+beside(keep)
+"""
 
 
-@pytest.mark.parametrize("to", PASSED_ON)
-def test_lease_passed_to_a_waiting_thread_is_kept(
-    program: Callable[[str], Program], client: fencelock.Client, name: str, to: str
+def test_wait_behind_a_running_thread_has_no_limit(
+    program: Callable[[str], Program], client: fencelock.Client, name: str
 ) -> None:
-    with client.lock(f"{name}-2"):
-        running = program(BEGIN + PASSED_ON[to] + "threading.Thread(target=work).start()")
-        eventually(lambda: client.inspect(name).waiters == 1, "the waiter")
-        # Give the watcher time for several checks.
-        time.sleep(1.5)
-    assert running.end() == (0, "held True\nworked\n")
+    running = program(BEGIN + HELD_BY_A_RUNNING_THREAD)
+    eventually(lambda: client.inspect(name).waiters == 1, "the waiter")
+    # Give the wait time for several checks.
+    time.sleep(1)
+    assert running.process.communicate("\n", timeout=HANG_LIMIT)[0] == "worked\n"
 
 
 INTERRUPTED = """
@@ -482,7 +319,9 @@ def work(name):
 started = threading.Event()
 
 def main(name):
-    started.lease = fencelock.connect().lock(name + "-left", ttl=600).acquire()
+    # The client keeps this lock for its next caller, until the worker's exit releases it.
+    started.lock = fencelock.connect().lock(name + "-left", ttl=600, linger=1)
+    started.lock.acquire().release()
     threading.Thread(target=work, args=[name]).start()
     started.wait()
 

@@ -1,5 +1,6 @@
-"""The interpreter's exit: nothing hangs, nothing aborts, what is held is given back."""
+"""The interpreter's exit: nothing hangs, nothing aborts, and no lock is freed too early."""
 
+import platform
 from collections.abc import Callable
 from pathlib import Path
 
@@ -7,6 +8,10 @@ import pytest
 import redis
 
 from conftest import HANG_LIMIT, LONG, Program, Server, eventually, waiters
+
+needs_glibc = pytest.mark.skipif(
+    platform.libc_ver()[0] != "glibc", reason="elsewhere, the exit leaves a held lease to expire"
+)
 
 BUSY = """
 import sys, threading
@@ -22,13 +27,7 @@ own = fencelock.DistributedLock(name + "-own", ttl=600)
 own.acquire()
 orphan = fencelock.connect().lock(name + "-orphan", ttl=600).acquire()
 
-def told(lease):
-    try:
-        fencelock.connect()
-    except fencelock.ClosedError:
-        print("lost", lease.lost_reason(), flush=True)
-
-lease.on_lost(told)
+lease.on_lost(lambda _: print("lost", flush=True))
 
 def wait():
     try:
@@ -44,7 +43,7 @@ def pairs():
     except fencelock.FencelockError:
         pass
 
-for work in (wait, wait, pairs, pairs):
+for work in (wait, wait, pairs, pairs, threading.Event().wait):
     threading.Thread(target=work, daemon=True).start()
 print("ready", flush=True)
 sys.stdin.readline()
@@ -66,10 +65,9 @@ def test_exit_with_leases_waiters_and_renewal(
         eventually(lambda: waiters(raw, name) == 2, "the waiters")
         output = busy.process.communicate("\n", timeout=HANG_LIMIT)[0]
         assert busy.process.returncode == 0, output
-        if leave != "del client, lease":
-            assert output == "lost closed\n"
-            eventually(lambda: not raw.exists(*keys), "the releases")
+        assert leave == "del client, lease" or output == ""
         eventually(lambda: waiters(raw, name) == 0, "the empty queue")
+        assert raw.exists(*keys[:3]) == 3, "a daemon thread could still work under these"
         raw.delete(*keys)
 
 
@@ -177,6 +175,7 @@ class AtTheVeryEnd:
         self.closed = closed
 
     def __del__(self):
+        print(lease.is_held(), flush=True)
         for call in self.calls:
             self.closed(call)
         print(lease.is_held(), flush=True)
@@ -207,7 +206,8 @@ def test_calls_are_refused_only_after_all_exit_handlers(program: Callable[[str],
     assert output.split("\n") == [
         "still works",
         "True",
-        *["lost", "closed", "False"],
+        "True",
+        *["closed", "False"],
         "",
     ]
 
@@ -302,6 +302,7 @@ def late():
 """
 
 
+@needs_glibc
 def test_a_handler_that_imports_fencelock_leaves_no_lease(
     program: Callable[[str], Program], raw: redis.Redis, name: str
 ) -> None:
@@ -309,20 +310,56 @@ def test_a_handler_that_imports_fencelock_leaves_no_lease(
     eventually(lambda: not raw.exists(name), "the release")
 
 
-WORKER = """
-import multiprocessing, multiprocessing.util, sys
+BUFFERED = """
+import io, os, sys
 import fencelock
 
-def work(name):
-    with fencelock.connect().lock(name):
-        print("worked", flush=True)
+class Raw(io.RawIOBase):
+    def __init__(self, is_held):
+        self.is_held, self.report = is_held, os.write
+
+    def writable(self):
+        return True
+
+    def write(self, data):
+        self.report(1, b"%s: %r" % (data, self.is_held()))
+        return len(data)
+
+lease = fencelock.connect().lock(sys.argv[1], ttl=600, renew={renew}).acquire()
+file = io.BufferedWriter(Raw(lease._native.is_held))
+file.write(b"held at the flush")
+"""
+
+
+@needs_glibc
+@pytest.mark.parametrize("renew", [True, False])
+def test_a_lease_is_released_after_an_open_file_is_flushed(
+    program: Callable[[str], Program], raw: redis.Redis, name: str, renew: bool
+) -> None:
+    assert program(BUFFERED.format(renew=renew)).end() == (0, "held at the flush: True")
+    eventually(lambda: not raw.exists(name), "the release")
+
+
+WORKER = """
+import multiprocessing, multiprocessing.util, sys
+
+def work(name, inbox):
+    inbox.recv()
+    import fencelock
+    print(fencelock.connect().inspect(name).holder is not None, flush=True)
 
 if __name__ == "__main__":
+    import atexit
+    context = multiprocessing.get_context("spawn")
+    inbox, outbox = context.Pipe()
+    # This handler runs after fencelock's, and before the one that joins the worker.
+    atexit.register(outbox.send, "exits")
+    import fencelock
     lease = fencelock.connect().lock(sys.argv[1]).acquire()
-    multiprocessing.get_context("spawn").Process(target=work, args=sys.argv[1:]).start()
+    context.Process(target=work, args=[sys.argv[1], inbox]).start()
 """
 
 
 @pytest.mark.server
-def test_leases_end_before_a_later_handler_joins_workers(program: Callable[[str], Program]) -> None:
-    assert program(WORKER).end() == (0, "worked\n")
+def test_a_lease_lasts_while_the_exit_joins_workers(program: Callable[[str], Program]) -> None:
+    assert program(WORKER).end() == (0, "True\n")

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from conftest import FORK_IS_MEANT, HANG_LIMIT, LONG, PRELUDE, eventually, waiters
+from conftest import FORK_IS_MEANT, HANG_LIMIT, LONG, PRELUDE
 
 pytestmark = pytest.mark.unix("fork")
 
@@ -50,6 +50,7 @@ def start(work, *args, daemon=True):
     thread.start()
     return thread
 
+start(threading.Event().wait)
 for _ in range(2):
     start(wait)
     start(pairs, 10**9)
@@ -75,15 +76,8 @@ WAYS = {
         0,
     ),
 }
-KILLED = ("os._exit", "os._exit in a thread", "termination")
-"""The ways to exit that leave no time to release anything."""
 STDERR_ENDINGS = {"raise": "RuntimeError: meant\n", "Ctrl-C": "KeyboardInterrupt\n"}
 """The expected end of standard error, for the ways that write to it."""
-
-
-def wait_until_free(raw: redis.Redis, name: str) -> None:
-    eventually(lambda: not raw.keys(f"{name}*"), "the releases")
-    eventually(lambda: not waiters(raw, f"{name}-0"), "the empty queue")
 
 
 @pytest.mark.parametrize("way", WAYS)
@@ -108,5 +102,4 @@ def test_exit_never_hangs_or_aborts(url: str, raw: redis.Redis, tmp_path: Path, 
             assert ended.stderr.endswith(STDERR_ENDINGS[way])
         else:
             assert ended.stderr == ""
-        if way not in KILLED:
-            wait_until_free(raw, name)
+        assert raw.exists(f"{name}-0"), "daemon threads could still work under this lease"

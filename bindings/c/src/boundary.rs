@@ -1,10 +1,12 @@
-//! The boundary to C: no panic crosses it, and pointers are checked before they are dereferenced.
-//! The top of the header states the requirements on pointer arguments.
+//! The boundary to C: no panic or cancellation crosses it, and pointers are checked before they are
+//! dereferenced. The top of the header states the requirements on pointer arguments.
 
 use std::any::Any;
 use std::ffi::c_char;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
+
+use fencelock::without_cancellation;
 
 use crate::codes::FENCELOCK_OK;
 use crate::error::{Failure, fencelock_error};
@@ -29,11 +31,11 @@ pub(crate) fn run_value_export<T>(export: &str, otherwise: T, work: impl FnOnce(
 }
 
 fn catch_panic<T>(export: &str, work: impl FnOnce() -> T) -> Result<T, Failure> {
-    catch_unwind(AssertUnwindSafe(|| {
+    let work = AssertUnwindSafe(|| {
         inject_panic(export);
         work()
-    }))
-    .map_err(|panic| {
+    });
+    without_cancellation(|| catch_unwind(work)).map_err(|panic| {
         let failure = Failure::internal(format!("{export} panicked: {}", panic_message(&*panic)));
         // Dropping the panic's payload may panic as well.
         if let Err(second_panic) = catch_unwind(AssertUnwindSafe(|| drop(panic))) {

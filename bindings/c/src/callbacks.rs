@@ -1,16 +1,26 @@
 //! The thread that runs the program's callbacks, so that engine threads never wait for its code.
+//! The thread ends when it is idle and no lease has a callback, as it would keep a process alive
+//! after `pthread_exit` in `main`. The next line for the log starts it again.
 
 use std::cell::Cell;
 use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
 use std::ffi::{c_char, c_void};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use fencelock::{LossReason, SignalMask, forward_raised_signals, process_is_ending, spawn_thread};
+use fencelock::completion::oneshot;
+use fencelock::{
+    LossReason, SignalMask, forward_raised_signals, process_is_ending, run_without_program_code,
+    spawn_thread,
+};
 use fencelock_bridge::{Event, PerProcess, Record, queue};
 
 use crate::error::{Failure, loss_code};
 use crate::log::Writer;
+
+/// How long the thread waits for another event before it ends.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Called when a lease is lost, with one of `FENCELOCK_LOSS_…`.
 pub type fencelock_lost_callback = Option<unsafe extern "C" fn(userdata: *mut c_void, reason: i32)>;
@@ -54,11 +64,15 @@ struct LossListener {
 pub(crate) struct Callbacks {
     state: Mutex<State>,
     callback_returned: Condvar,
+    event_delivered: Condvar,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    started: bool,
+    has_thread: bool,
+    /// Whether the queue was asked for an event that the thread has not yet taken from `delivered`.
+    has_asked: bool,
+    delivered: Option<Event>,
     last: u64,
     lost: HashMap<u64, LossListener>,
     log: Option<(Callback<Writer>, SignalMask)>,
@@ -101,28 +115,68 @@ impl Callbacks {
     /// Starts the callback thread, unless it is already running.
     pub(crate) fn start(self: &Arc<Self>) -> Result<(), Failure> {
         let mut state = self.state();
-        if state.started {
+        if state.has_thread {
             return Ok(());
         }
         let callbacks = self.clone();
-        spawn_thread("fencelock-calls", move || callbacks.serve()).map_err(|error| {
+        let (idle, is_idle) = oneshot();
+        let serve = move || callbacks.serve(move || idle.send(()));
+        spawn_thread("fencelock-calls", serve).map_err(|error| {
             Failure::internal(format!("can't start a thread for callbacks: {error}"))
         })?;
-        state.started = true;
+        // Until the thread is idle, an exit would take it for one of the program's.
+        state.has_thread = is_idle.recv().is_ok();
         Ok(())
     }
 
-    fn serve(&self) {
+    fn serve(self: &Arc<Self>, report_idle: impl FnOnce()) {
         IS_CALLBACK_THREAD.set(true);
-        // The queue is never stopped.
-        while let Some(event) = queue().next() {
+        let mut next = run_without_program_code(|| {
+            report_idle();
+            self.next_event()
+        });
+        while let Some(event) = next {
             match event {
-                // During exit, the program's `userdata` may already be destroyed.
+                // The exit has begun since `next_event`, and may have taken this thread for idle.
                 _ if process_is_ending() => {}
                 Event::Lost(number) => forward_raised_signals(|| self.call_lost(number)),
                 Event::Log(record) => forward_raised_signals(|| self.call_log(&record)),
             }
+            next = run_without_program_code(|| self.next_event());
         }
+        // The last thread of a process runs the exit handlers as it ends.
+        IS_CALLBACK_THREAD.set(false);
+    }
+
+    /// Waits for the next event. Returns `None` if the thread is to end.
+    fn next_event(self: &Arc<Self>) -> Option<Event> {
+        loop {
+            if !std::mem::replace(&mut self.state().has_asked, true) {
+                let callbacks = self.clone();
+                queue().next_then(move |event| callbacks.deliver(event));
+            }
+            let is_empty = |state: &mut State| state.delivered.is_none();
+            let waited =
+                self.event_delivered.wait_timeout_while(self.state(), IDLE_TIMEOUT, is_empty);
+            let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+            if let Some(event) = state.delivered.take() {
+                state.has_asked = false;
+                // During exit, the program's `userdata` may already be destroyed.
+                if !process_is_ending() {
+                    return Some(event);
+                }
+            } else if state.lost.is_empty() {
+                state.has_thread = false;
+                return None;
+            }
+        }
+    }
+
+    fn deliver(self: &Arc<Self>, event: Option<Event>) {
+        self.state().delivered = event;
+        self.event_delivered.notify_one();
+        // Without a thread, the log's lines stay queued until the program next sets a callback.
+        drop(self.start());
     }
 
     /// Registers a loss callback, to run with the calling thread's signal mask. Such callbacks raise

@@ -59,9 +59,6 @@ fn connect(url: &str, settings: ClientSettings) -> Result<blocking::Client, Fail
 /// `FENCELOCK_URL`. `options` may be NULL for the defaults, and may be freed or changed after the
 /// call. On success, free `*client` with `fencelock_client_free`. Any thread.
 ///
-/// When the process ends by a return from `main` or by `exit`, its clients are closed as by
-/// `fencelock_client_close`, and callbacks are no longer called.
-///
 /// After a `fork`, the child's copy reconnects at its first use. Leases stay with the parent.
 ///
 /// Errors: `FENCELOCK_INVALID_ARGUMENT` for a URL that can't be read or options out of range,

@@ -117,6 +117,12 @@ macro_rules! test_each_program {
         fn a_forked_child_uses_its_parents_client_and_not_its_leases() {
             program("fork", &[]);
         }
+
+        #[test]
+        #[cfg(all(target_os = "linux", target_env = "gnu"))]
+        fn an_exit_frees_a_lock_only_after_the_last_write() {
+            program("exits", &[]);
+        }
     };
 }
 
@@ -173,7 +179,11 @@ mod ci {
             .args(["--quiet", "--error-exitcode=9"])
             // A forked child lacks the parent's threads, so memory that only they refer to looks
             // leaked.
-            .arg(if name == "fork" { "--leak-check=no" } else { "--leak-check=full" })
+            .arg(if matches!(name, "fork" | "exits") {
+                "--leak-check=no"
+            } else {
+                "--leak-check=full"
+            })
             // The engine thread's memory is still in use at exit, so only real leaks count.
             .args([
                 "--show-leak-kinds=definite,indirect",

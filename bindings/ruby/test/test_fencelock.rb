@@ -402,6 +402,18 @@ class TestFencelock < Minitest::Test
     lock.synchronize { nil }
   end
 
+  def test_a_lease_outlasts_the_finalizers_after_which_ruby_flushes_its_files
+    # Ruby runs a finalizer that another one defines only after all earlier ones.
+    code = <<~RUBY
+      $kept = Fencelock.connect(ARGV[0]).lock("a", ttl: 600).acquire
+      handle = $kept.send(:handle)
+      last = proc { print Fencelock.const_get(:Native).query(:fencelock_lease_is_held, handle, :int32) }
+      ObjectSpace.define_finalizer($first = Object.new, proc { ObjectSpace.define_finalizer($last = Object.new, last) })
+    RUBY
+    assert_equal "1",
+                 IO.popen(["ruby", "-I#{__dir__}/../lib", "-rfencelock", "-e", code, "file:#{@folder}/locks"], &:read)
+  end
+
   def test_a_slow_release_at_exit_does_not_crash
     # Ruby keeps the native threads of ended threads for 3 s. They exit while the release waits for the stopped server.
     code = <<~RUBY

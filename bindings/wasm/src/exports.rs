@@ -205,6 +205,7 @@ export! {
     fn close(call: u32, grace: f64, now: f64) {
         with_client(|client, _| client.close(call, millis(grace), moment(now)));
     }
+    fn close_at_exit(call: u32, now: f64) { with_client(|client, _| client.close_at_exit(call, moment(now))); }
 
     fn connected(connection: u32, now: f64) { with_client(|client, _| client.connected(connection, moment(now))); }
     fn tls_started(connection: u32, certificate: usize, alpn: usize, sent: i32, now: f64) {

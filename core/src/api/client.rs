@@ -40,8 +40,10 @@ use crate::protocol::unparsable_reply;
 ///
 /// # Exit and fork
 ///
-/// When the process ends by a return from `main` or by [`std::process::exit`], its clients are
-/// closed as by [`close`](Self::close).
+/// When the process ends by a return from `main` or by [`std::process::exit`], its waits end, and
+/// the releases that it has begun get up to 1.2 s. A lease that is still held is released only if the
+/// program can write nothing more: on Linux with glibc, after all exit handlers, and if no other
+/// thread or child process is left. Otherwise it expires.
 ///
 /// After a `fork`, the child's copy reconnects on first use. Leases stay with the parent.
 #[derive(Clone)]
@@ -228,7 +230,7 @@ impl Client {
         &self,
         grace: Duration,
     ) -> Option<impl Future<Output = ()> + Send + 'static> {
-        self.shared.begin_close(grace)
+        self.shared.begin_close(Command::Close(grace))
     }
 
     /// The server's URL without its password, for people to read.

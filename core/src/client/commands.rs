@@ -14,6 +14,7 @@ use crate::base::error::Result;
 use crate::base::ids::{CallId, LeaseId, SetId};
 use crate::decisions::attempt::WaitLimit;
 use crate::decisions::listing::{Listing, Selection};
+use crate::decisions::machine::Machine;
 use crate::protocol::{Protocol, Request};
 
 /// A call. It ends with one [`Output::Ended`](super::Output::Ended), unless it is cancelled.
@@ -61,6 +62,9 @@ pub(crate) enum Command<'a> {
     /// period. Then it releases the remaining leases and closes the connections, within 1 s of
     /// the last confirmed release. A further call can shorten the grace period.
     Close(Duration),
+    /// As `Close`, for the program's exit: leases that are held stay held and renewed, and the call
+    /// ends with the releases that have begun.
+    CloseAtExit,
 }
 
 /// Converts a timeout: `None` is no limit, and zero makes one attempt.
@@ -147,9 +151,7 @@ impl Client {
             Command::Connect => {
                 return self.query(call, Query::new(Request::Connect, settings.connect_timeout));
             }
-            Command::Acquire(lock, params) => {
-                machine.acquire(call, lock, params, now);
-            }
+            Command::Acquire(lock, params) => machine.acquire(call, lock, params, now),
             Command::Resume(lease) => machine.resume(lease, call, now),
             Command::Release { lease, limit } => {
                 machine.release(lease, call, limit, now);
@@ -206,13 +208,14 @@ impl Client {
             Command::Query(request, timeout) => {
                 return self.query(call, Query::new(request, timeout));
             }
-            Command::Close(grace) => self.begin_close(call, grace, now),
+            Command::Close(grace) => self.begin_close(|machine| machine.close(call, grace, now)),
+            Command::CloseAtExit => self.begin_close(|machine| machine.close_at_exit(call, now)),
         }
         Ok(())
     }
 
-    fn begin_close(&mut self, call: CallId, grace: Duration, now: Moment) {
-        self.machine.close(call, grace, now);
+    fn begin_close(&mut self, close: impl FnOnce(&mut Machine)) {
+        close(&mut self.machine);
         self.fail_matching();
         self.queue(Submission::Closing);
         if HAS_LANES {

@@ -530,6 +530,7 @@ impl Drop for OpenStore {
             {
                 task.abort();
             }
+            self.process_watcher.stop();
             let registry = Registry::current();
             // Keep the files if a release failed: other processes detect our exit through them, and
             // can then take those locks immediately.

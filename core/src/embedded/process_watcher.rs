@@ -72,6 +72,11 @@ impl ProcessWatcher {
         }
     }
 
+    /// Ends all watches, whose tasks would keep the engine's thread alive.
+    pub(super) fn stop(&self) {
+        self.known.lock().values().for_each(|watched| watched.task.abort());
+    }
+
     fn forget(&self, process: &str) {
         self.known.lock().remove(process);
     }

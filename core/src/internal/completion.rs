@@ -18,7 +18,7 @@ use crate::api::acquire::{Acquired, acquire, busy_error, into_lease, params, res
 use crate::api::lock::single_attempt;
 use crate::base::error::{Error, LossReason, Result};
 use crate::blocking::{Client, Lease, Lock};
-use crate::client::{self, AcquireParams, wait_limit};
+use crate::client::{self, AcquireParams, Command, wait_limit};
 use crate::native::{Call, Caller, Watch};
 use crate::process::engine;
 use crate::process::event_loop::EventLoop;
@@ -256,7 +256,17 @@ impl Client {
     /// As [`close_within`](Self::close_within). It can't be cancelled.
     #[doc(hidden)]
     pub fn begin_close(&self, grace: Duration, done: impl FnOnce(()) + Send + 'static) {
-        let closed = self.0.begin_close(grace);
+        self.begin_close_by(Command::Close(grace), done);
+    }
+
+    /// As [`begin_close`](Self::begin_close), for the program's exit. Leases that are held stay held,
+    /// and `done` is called once the releases that have begun have ended.
+    pub fn begin_close_at_exit(&self, done: impl FnOnce(()) + Send + 'static) {
+        self.begin_close_by(Command::CloseAtExit, done);
+    }
+
+    fn begin_close_by(&self, close: Command<'static>, done: impl FnOnce(()) + Send + 'static) {
+        let closed = self.0.shared.begin_close(close);
         engine::spawn(async move {
             if let Some(closed) = closed {
                 closed.await;

@@ -94,7 +94,7 @@ impl FakeBackend {
         tokio::spawn(async move {
             tokio::time::sleep(2 * HANG_LIMIT).await;
             if let Some(session) = hung.upgrade() {
-                session.release_all_without_waiting();
+                session.close_without_waiting();
             }
         });
         let client = Client::lazy("redis://localhost", ClientOptions::new()).unwrap();

@@ -30,7 +30,7 @@ use crate::base::sync::{Mutex, MutexGuard};
 use crate::client::{self, Client, Command, LaneUser, Output, Route, Sender, Settings, Tokens};
 use crate::embedded::Store;
 use crate::process::event_loop::EventLoop;
-use crate::process::exit::ProcessClient;
+use crate::process::exit::{HeldLeases, ProcessClient};
 use crate::process::platform::NATIVE;
 use crate::process::{engine, exit, fork, measuring, runtimes};
 use crate::protocol::factory::AnyProtocol;
@@ -358,9 +358,9 @@ impl Session {
         self.update(Caller::Background, |state, _, now| state.client.handle_signal(signal, now));
     }
 
-    /// Closes the client, as [`Command::Close`] says.
-    pub(super) async fn close_within(self: Arc<Self>, grace: Duration) {
-        if let Ok(closed) = Call::start(self, Command::Close(grace), Caller::Background) {
+    /// Runs a [`Command::Close`] or a [`Command::CloseAtExit`] to its end.
+    pub(super) async fn close_by(self: Arc<Self>, close: Command<'static>) {
+        if let Ok(closed) = Call::start(self, close, Caller::Background) {
             drop(closed.await);
         }
     }
@@ -380,19 +380,22 @@ impl Session {
 }
 
 impl ProcessClient for Session {
-    fn close(self: Arc<Self>, timeout: Duration) -> Boxed<'static, usize> {
+    fn close(self: Arc<Self>, held: HeldLeases, timeout: Duration) -> Boxed<'static, usize> {
+        let close = match held {
+            HeldLeases::Keep => Command::CloseAtExit,
+            HeldLeases::Release => Command::Close(Duration::ZERO),
+        };
         Box::pin(async move {
             let was_closed = self.state().client.is_closed();
             // The count below covers a close that has not ended.
-            let _ = tokio::time::timeout(timeout, self.clone().close_within(Duration::ZERO)).await;
+            let _ = tokio::time::timeout(timeout, self.clone().close_by(close)).await;
             if was_closed { 0 } else { self.state().client.unreleased_count() }
         })
     }
 
-    fn release_all_without_waiting(self: Arc<Self>) {
-        let close = Command::Close(Duration::ZERO);
+    fn close_without_waiting(self: Arc<Self>) {
         self.update(Caller::Leaving(None), |state, route, now| {
-            state.start_unawaited(close, route, now);
+            state.start_unawaited(Command::CloseAtExit, route, now);
         });
         self.flush();
     }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use arc_swap::ArcSwap;
 
@@ -74,12 +73,12 @@ impl Shared {
     /// Closes the client in the background. The returned future waits until it is closed.
     pub(crate) fn begin_close(
         &self,
-        grace: Duration,
+        close: Command<'static>,
     ) -> Option<impl Future<Output = ()> + Send + 'static> {
         self.closed.store(true, Ordering::Release);
         let session = self.session.load().get().cloned()?;
         // Without an engine there is nothing to close.
-        let closing = engine::handle().ok()?.spawn(session.close_within(grace));
+        let closing = engine::handle().ok()?.spawn(session.close_by(close));
         Some(async move { drop(closing.await) })
     }
 }

@@ -65,7 +65,7 @@ impl Target {
         options: &ClientOptions,
         defaults: LockDefaults,
     ) -> Result<Arc<Session>> {
-        if exit::is_ending() {
+        if exit::has_closed_clients() {
             // The process is exiting and has begun to close its clients, so this one would stay
             // open.
             return Err(Error::closed());

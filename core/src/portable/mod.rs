@@ -408,6 +408,12 @@ impl Client {
         self.start(call, Command::Close(grace), now);
     }
 
+    /// As [`close`](Self::close), for the program's exit. Leases that are held stay held, as the
+    /// program may still write under them. The call ends with the releases that have begun.
+    pub fn close_at_exit(&mut self, call: u32, now: Moment) {
+        self.start(call, Command::CloseAtExit, now);
+    }
+
     /// Reports that a connection is open, including its TLS handshake if it has one.
     pub fn connected(&mut self, connection: u32, now: Moment) {
         let connection = ConnectionId(connection);

@@ -1,104 +1,161 @@
 //! The engine: one thread and one Tokio runtime per process, started on first use and again after a
 //! fork. All background work runs on it, whatever executor the caller uses: signals, waiting,
 //! renewal and cleanup.
+//!
+//! The runtime lasts as long as the process, but has a thread only while it has tasks, of which each
+//! client in use is one. An idle thread would keep a process alive after `pthread_exit` in `main`.
 
 use std::future::Future;
+use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::RecvTimeoutError;
 use std::task::{Context, Waker};
 
-use arc_swap::ArcSwapOption;
-use tokio::runtime::{Builder, Handle};
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use crate::base::error::{Error, ErrorKind, Result};
 use crate::process::interrupt::{INTERRUPT_CHECK, Interrupt, interrupted};
 use crate::process::oneshot::oneshot;
+use crate::process::per_process::PerProcess;
 use crate::process::threads::spawn_thread;
 use crate::process::{exit, fork, system};
 
-static ENGINE: ArcSwapOption<Engine> = ArcSwapOption::const_empty();
+static ENGINE: PerProcess<Engine> = PerProcess::new();
+
+/// The bit of [`Engine::state`] that is set while a thread runs the runtime.
+const HAS_THREAD: usize = 1;
+/// What each [`EngineHandle`] adds to [`Engine::state`].
+const ONE_HANDLE: usize = 2;
 
 #[derive(Debug)]
 struct Engine {
-    generation: u64,
-    handle: Handle,
+    /// Never dropped, as Tokio panics at that inside another runtime. Only the loser of a race to
+    /// create the engine would be.
+    runtime: &'static Runtime,
+    /// No mutex, which `exit` in a signal handler could find locked by its own thread.
+    state: AtomicUsize,
+    last_handle_dropped: Notify,
 }
 
-/// Returns the engine of this process, and starts it if necessary.
-pub(crate) fn handle() -> Result<Handle> {
-    fork::watch();
-    fork::detect_closed_descriptors();
-    let generation = fork::generation();
-    loop {
-        let current = ENGINE.load_full();
-        if let Some(engine) = &current
-            && engine.generation == generation
-        {
-            return Ok(engine.handle.clone());
-        }
-        let (handle, stop) = start()?;
-        let engine = Arc::new(Engine { generation, handle: handle.clone() });
-        // No mutex: one that another thread held at the fork would stay locked in the child.
-        let before = ENGINE.compare_and_swap(&current, Some(engine));
-        if is_same_engine(before.as_ref(), current.as_ref()) {
-            std::mem::forget(stop);
-            // The parent's engine has no thread in this process, so it is leaked instead of dropped.
-            std::mem::forget(current);
-            return Ok(handle);
+/// Starts tasks on the engine. The engine keeps its thread while a handle or such a task exists.
+#[derive(Debug)]
+pub(crate) struct EngineHandle(Arc<Engine>);
+
+impl EngineHandle {
+    fn new(engine: Arc<Engine>) -> Self {
+        engine.state.fetch_add(ONE_HANDLE, Ordering::AcqRel);
+        Self(engine)
+    }
+
+    pub(crate) fn spawn<T: Send + 'static>(
+        self,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> JoinHandle<T> {
+        self.0.runtime.spawn(async move {
+            let _handle = self;
+            task.await
+        })
+    }
+}
+
+impl Drop for EngineHandle {
+    fn drop(&mut self) {
+        if self.0.state.fetch_sub(ONE_HANDLE, Ordering::AcqRel) == ONE_HANDLE + HAS_THREAD {
+            self.0.last_handle_dropped.notify_one();
         }
     }
 }
 
-fn is_same_engine(a: Option<&Arc<Engine>>, b: Option<&Arc<Engine>>) -> bool {
-    a.map(Arc::as_ptr) == b.map(Arc::as_ptr)
-}
-
-/// Starts an engine thread; it ends when the sender is dropped.
-fn start() -> Result<(Handle, tokio::sync::oneshot::Sender<()>)> {
-    let failed = |error: std::io::Error| {
+/// Returns the engine of this process, and starts it if necessary.
+pub(crate) fn handle() -> Result<EngineHandle> {
+    let failed = |error: io::Error| {
         Error::new(
             ErrorKind::Internal,
             format!("the engine thread could not be started: {error}"),
             "check the process's limits for threads and descriptors",
         )
     };
-    system::stay_loaded();
-    fork::open_sentinel().map_err(failed)?;
-    let generation = fork::generation();
-    // If the program has closed the engine's descriptors, their numbers may belong to other files
-    // by now: the engine must never use them again.
-    let stop_if_stripped = move || {
-        while fork::are_descriptors_closed() || generation != fork::generation() {
-            std::thread::park();
+    fork::watch();
+    fork::detect_closed_descriptors();
+    let handle = EngineHandle::new(ENGINE.get_or_try(Engine::new).map_err(failed)?);
+    if !handle.0.has_thread() {
+        handle.0.start_thread().map_err(failed)?;
+    }
+    Ok(handle)
+}
+
+impl Engine {
+    fn new() -> io::Result<Self> {
+        system::stay_loaded();
+        fork::open_sentinel()?;
+        let generation = fork::generation();
+        // If the program has closed the engine's descriptors, their numbers may belong to other
+        // files by now: the engine must never use them again.
+        let stop_if_stripped = move || {
+            while fork::are_descriptors_closed() || generation != fork::generation() {
+                std::thread::park();
+            }
+        };
+        let runtime = Builder::new_current_thread()
+            .enable_all()
+            // By default, a busy runtime polls its sockets only after 61 passes. If passes are slow,
+            // a request would time out although its response has arrived.
+            .event_interval(1)
+            .on_thread_park(stop_if_stripped)
+            .on_thread_unpark(stop_if_stripped)
+            .build()?;
+        #[cfg(target_os = "linux")]
+        drop(runtime.spawn(crate::process::suspend::watch()));
+        Ok(Self {
+            runtime: Box::leak(Box::new(runtime)),
+            state: AtomicUsize::new(0),
+            last_handle_dropped: Notify::new(),
+        })
+    }
+
+    fn has_thread(&self) -> bool {
+        self.state.load(Ordering::Acquire) & HAS_THREAD != 0
+    }
+
+    /// The bit is set only once the thread exists, so that no other caller relies on a start that
+    /// fails. If callers race, the threads of the losers end at once.
+    fn start_thread(self: &Arc<Self>) -> io::Result<()> {
+        let engine = self.clone();
+        let (verdict, has_won) = oneshot();
+        spawn_thread("fencelock", move || {
+            if has_won.recv() == Ok(true) {
+                exit::run_as_engine(|| engine.runtime.block_on(engine.wait_until_unused()));
+            }
+        })?;
+        verdict.send(self.state.fetch_or(HAS_THREAD, Ordering::AcqRel) & HAS_THREAD == 0);
+        Ok(())
+    }
+
+    /// Waits until no handle is left, and in the same step notes that the thread ends.
+    async fn wait_until_unused(&self) {
+        while self
+            .state
+            .compare_exchange(HAS_THREAD, 0, Ordering::AcqRel, Ordering::Acquire)
+            .is_err()
+        {
+            self.last_handle_dropped.notified().await;
         }
-    };
-    let runtime = Builder::new_current_thread()
-        .enable_all()
-        // By default, a busy runtime polls its sockets only after 61 passes. If passes are slow, a
-        // request would time out although its response has arrived.
-        .event_interval(1)
-        .on_thread_park(stop_if_stripped)
-        .on_thread_unpark(stop_if_stripped)
-        .build()
-        .map_err(failed)?;
-    let handle = runtime.handle().clone();
-    #[cfg(target_os = "linux")]
-    drop(handle.spawn(crate::process::suspend::watch()));
-    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-    spawn_thread("fencelock", move || {
-        exit::mark_engine_thread();
-        // The result is always an error: it says that the sender was dropped.
-        let _ = runtime.block_on(stopped);
-    })
-    .map_err(failed)?;
-    Ok((handle, stop))
+    }
+}
+
+/// Whether the engine has a thread. Without one, no client of this process is in use.
+#[cfg(target_os = "linux")]
+pub(super) fn is_running() -> bool {
+    ENGINE.get().is_some_and(|engine| engine.has_thread())
 }
 
 /// Whether this is the engine's thread.
 pub(crate) fn is_here() -> bool {
     let here = Handle::try_current().map(|handle| handle.id());
-    here.is_ok_and(|here| handle().is_ok_and(|engine| engine.id() == here))
+    here.is_ok_and(|here| ENGINE.get().is_some_and(|engine| engine.runtime.handle().id() == here))
 }
 
 /// Starts a task in the background. Without an engine, the task is dropped, and an error logged.
@@ -117,7 +174,7 @@ pub(crate) fn begin(task: impl Future<Output = ()> + Send + 'static) {
     // During thread exit, the thread-local variable for a runtime's context is already destroyed.
     let can_begin = !Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed());
     if can_begin {
-        let _context = engine.enter();
+        let _context = engine.0.runtime.enter();
         if task.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready() {
             return;
         }

@@ -1,6 +1,9 @@
-//! Closes every client when the process exits, by a return from `main` or by `exit`, so that no lock
-//! stays held until its TTL expires. Nothing else would do that: Rust drops nothing at `exit` and
-//! never drops a static, C frees nothing, and background releases die with the engine's thread.
+//! Closes every client when the process exits, by a return from `main` or by `exit`. That ends its
+//! waits, and finishes the releases that it has begun, which would die with the engine's thread.
+//!
+//! A lease that is still held must outlast the program's last write, which may come from a buffer,
+//! an exit handler, a destructor or another thread. So it is released only where `last_moment.rs`
+//! knows that no write can follow. Otherwise it is renewed until the process ends, and then expires.
 
 use std::cell::Cell;
 use std::io::Write;
@@ -15,6 +18,8 @@ use crate::base::Boxed;
 use crate::base::count_text::counted;
 use crate::base::sync::Mutex;
 use crate::process::fork::{self, ProcessLocal};
+#[cfg(target_os = "linux")]
+use crate::process::last_moment;
 use crate::process::{engine, system};
 
 /// The longest delay of process exit. A client gives up on a silent server after 1 s.
@@ -22,14 +27,25 @@ const EXIT_TIMEOUT: Duration = Duration::from_millis(1200);
 /// The part of [`EXIT_TIMEOUT`] for the releases. The rest is for the warning about those that are left.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(1100);
 
+/// What the exit does with the leases that the program still holds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum HeldLeases {
+    Keep,
+    #[cfg_attr(
+        not(all(target_os = "linux", target_env = "gnu")),
+        expect(dead_code, reason = "only glibc can call us after all code of the program")
+    )]
+    Release,
+}
+
 /// The operations that the process performs on each of its clients.
 pub(crate) trait ProcessClient: Send + Sync {
-    /// Closes the client, and so releases its leases. Returns how many releases are unconfirmed after
-    /// the `timeout`. A client that was closed before has logged those itself, and returns 0.
-    fn close(self: Arc<Self>, timeout: Duration) -> Boxed<'static, usize>;
+    /// Closes the client. Returns how many releases are unconfirmed after the `timeout`. A client that
+    /// was closed before has logged those itself, and returns 0.
+    fn close(self: Arc<Self>, held: HeldLeases, timeout: Duration) -> Boxed<'static, usize>;
 
-    /// Sends a release for every lease, and does not wait for the responses.
-    fn release_all_without_waiting(self: Arc<Self>);
+    /// Sends the releases that have begun, and does not wait for the responses. Held leases are kept.
+    fn close_without_waiting(self: Arc<Self>);
 
     /// Fails the waits for a lock that a transaction of this process has kept for too long.
     fn fail_waits_for_kept_locks(self: Arc<Self>);
@@ -50,22 +66,41 @@ type Clients = Vec<Weak<dyn ProcessClient>>;
 static REGISTRY: ArcSwapOption<ProcessLocal<Mutex<Clients>>> = ArcSwapOption::const_empty();
 static REGISTERED: AtomicBool = AtomicBool::new(false);
 static ENDING: AtomicBool = AtomicBool::new(false);
+/// The fork generation whose exit has begun to close the clients. A child would inherit a flag.
+static CLOSED_GENERATION: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
     /// Whether this is the engine's thread. It has no destructor, so it stays readable during exit.
     static IS_ENGINE_THREAD: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Notes that this is the engine's thread. A program may call `exit` from there, in a callback
-/// about a lost lease for example. Then we can't wait for the engine to close the clients.
-pub(crate) fn mark_engine_thread() {
+/// Runs the engine on this thread. A program may call `exit` from there, in a callback about a lost
+/// lease for example. Then we can't wait for the engine to close the clients.
+pub(super) fn run_as_engine(engine: impl FnOnce()) {
     IS_ENGINE_THREAD.set(true);
+    // Rust's callbacks run here, but the engine closes no client before they have returned.
+    run_without_program_code(engine);
+    // The last thread of a process runs the exit handlers as it ends.
+    IS_ENGINE_THREAD.set(false);
 }
 
-/// Whether the process is about to end, and its clients are being closed. By then, the program may
-/// have destroyed the callbacks that it gave to a binding.
+/// Runs work of one of fencelock's threads that writes none of the program's data. Meanwhile, the
+/// thread is no reason for an exit to leave the held leases to expire.
+pub fn run_without_program_code<T>(work: impl FnOnce() -> T) -> T {
+    #[cfg(target_os = "linux")]
+    let _listed = last_moment::OwnThread::list();
+    work()
+}
+
+/// Whether the process has begun to exit. By then, the program may have destroyed the callbacks that
+/// it gave to a binding.
 pub fn is_ending() -> bool {
     ENDING.load(Ordering::Acquire)
+}
+
+/// Whether the exit has begun to close the clients.
+pub(crate) fn has_closed_clients() -> bool {
+    CLOSED_GENERATION.load(Ordering::Acquire) == fork::generation()
 }
 
 /// Closes this client when the process ends.
@@ -76,6 +111,8 @@ pub(crate) fn close_at_exit<T: ProcessClient + 'static>(client: &Arc<T>) {
             "fencelock can't notice the end of the process; close its clients before the end"
         );
     }
+    #[cfg(target_os = "linux")]
+    last_moment::link();
     let client: Weak<T> = Arc::downgrade(client);
     update_registry(|clients| {
         clients.retain(|client| client.strong_count() > 0);
@@ -111,22 +148,26 @@ pub(crate) fn for_each_client(call: impl Fn(Arc<dyn ProcessClient>)) {
 }
 
 extern "C" fn at_exit() {
-    if !system::is_last_thread() {
+    ENDING.store(true, Ordering::Release);
+    // On Linux, `last_moment.rs` closes the clients, so that all exit handlers can still use them.
+    if cfg!(not(target_os = "linux")) && !system::is_last_thread() {
         close_at_end();
     }
 }
 
-/// Closes every client as process exit does, within 1.2 s. Call it before an exit that runs no
-/// handlers, such as `std::process::exit` on Windows. A second call does nothing.
+/// Closes every client within 1.2 s, and keeps the leases that are held. Call it before an exit that
+/// runs no handlers, such as `std::process::exit` on Windows. A second call does nothing.
 pub fn close_at_end() {
-    // A generation instead of a flag, as a forked child would inherit the flag.
-    static CLOSED_GENERATION: AtomicU64 = AtomicU64::new(0);
-    if CLOSED_GENERATION.swap(fork::generation(), Ordering::AcqRel) == fork::generation() {
-        return;
+    if !has_closed_clients() {
+        close_clients(HeldLeases::Keep);
     }
+}
+
+pub(super) fn close_clients(held: HeldLeases) {
+    CLOSED_GENERATION.store(fork::generation(), Ordering::Release);
     ENDING.store(true, Ordering::Release);
     // A panic must not unwind into C. After one, the unreleased leases expire by their TTL.
-    let _ = catch_unwind(close_all);
+    let _ = system::without_cancellation(|| catch_unwind(|| close_all(held)));
 }
 
 /// Writes to standard error, as the program's logger may be gone by now, like its interpreter.
@@ -141,14 +182,12 @@ fn warn_of_unreleased(count: usize) {
     );
 }
 
-fn close_all() {
+fn close_all(held: HeldLeases) {
     let Some(registry) = REGISTRY.load_full().filter(|registry| registry.get().is_some()) else {
         return;
     };
     if IS_ENGINE_THREAD.get() {
-        return upgrade_all(&registry)
-            .into_iter()
-            .for_each(ProcessClient::release_all_without_waiting);
+        return upgrade_all(&registry).into_iter().for_each(ProcessClient::close_without_waiting);
     }
     let closed = Arc::new((Mutex::new(false), Condvar::new()));
     let notifier = closed.clone();
@@ -157,7 +196,7 @@ fn close_all() {
     engine::spawn(async move {
         let mut closing = tokio::task::JoinSet::new();
         for client in upgrade_all(&registry) {
-            closing.spawn(client.close(RELEASE_TIMEOUT));
+            closing.spawn(client.close(held, RELEASE_TIMEOUT));
         }
         let mut unreleased = 0;
         while let Some(count) = closing.join_next().await {

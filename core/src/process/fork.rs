@@ -11,6 +11,8 @@
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};
 
+use super::system::without_cancellation;
+
 static GENERATION: AtomicU64 = AtomicU64::new(1);
 /// Points to a non-zero number in a page that the kernel zeroes in a child. This detects forks that
 /// run no handlers, such as glibc's `_Fork`. Null if the system has no such pages.
@@ -176,6 +178,11 @@ pub(crate) fn watch() {
 }
 
 extern "C" fn after_fork_in_child() {
+    // The child inherits a pending cancellation, and `close` is a cancellation point.
+    without_cancellation(begin_generation);
+}
+
+fn begin_generation() {
     if let Some(wipe_on_fork_flag) = wipe_on_fork_flag() {
         wipe_on_fork_flag.store(1, Ordering::Relaxed);
     }

@@ -10,6 +10,8 @@ pub(crate) mod exit;
 #[cfg_attr(windows, path = "windows/fork.rs")]
 pub(crate) mod fork;
 pub(crate) mod interrupt;
+#[cfg(target_os = "linux")]
+mod last_moment;
 pub(crate) mod measuring;
 pub(crate) mod oneshot;
 pub(crate) mod per_process;

@@ -1,6 +1,8 @@
-//! The Unix system calls that the engine needs: names and exit handlers.
+//! The Unix system calls that the engine needs: names, exit handlers and cancellation.
 
-#![expect(unsafe_code, reason = "names and atexit have no safe interface")]
+#![expect(unsafe_code, reason = "names, atexit and cancellation have no safe interface")]
+
+use std::ffi::c_int;
 
 /// Does nothing: a shared library is linked so that it is never unloaded.
 pub(super) fn stay_loaded() {}
@@ -15,6 +17,36 @@ pub(super) fn call_at_exit(handler: extern "C" fn()) -> bool {
 /// Whether process exit has already stopped all other threads. Never true on Unix.
 pub(super) fn is_last_thread() -> bool {
     false
+}
+
+/// Runs work, which must not unwind, without `pthread_cancel` acting on this thread. A cancellation
+/// unwinds by force, which aborts the process in Rust's frames. It acts at the thread's next
+/// cancellation point after the work.
+pub fn without_cancellation<T>(work: impl FnOnce() -> T) -> T {
+    let before = set_cancel_state(CANCEL_DISABLE);
+    let result = work();
+    set_cancel_state(before);
+    result
+}
+
+const CANCEL_DISABLE: c_int = if cfg!(target_vendor = "apple") { 0 } else { 1 };
+
+/// Returns the state that the thread had.
+#[cfg(not(target_os = "android"))]
+fn set_cancel_state(state: c_int) -> c_int {
+    unsafe extern "C" {
+        fn pthread_setcancelstate(state: c_int, before: *mut c_int) -> c_int;
+    }
+    let mut before = state;
+    // SAFETY: the pointer is valid for writes.
+    unsafe { pthread_setcancelstate(state, &raw mut before) };
+    before
+}
+
+/// Android can't cancel threads.
+#[cfg(target_os = "android")]
+fn set_cancel_state(state: c_int) -> c_int {
+    state
 }
 
 /// The name of this machine.

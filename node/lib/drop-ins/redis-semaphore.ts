@@ -172,7 +172,7 @@ function refuseInternalOverrides(lock: object): void {
  *
  * This class and its subclasses differ from redis-semaphore's in these ways:
  *
- * - If fencelock renews a lock in the background, it also releases the lock when the process exits. `stopRefresh()` logs a
+ * - If fencelock renews a lock in the background, it may also release the lock when the process exits. `stopRefresh()` logs a
  *   warning and stops the renewal, so the lock expires.
  * - On Redis, a `Mutex` relies on a JavaScript timer for renewal if it keeps the same identifier for every acquire (see below),
  *   or if its `lockTimeout` is above 1 h. Any lock with `acquiredExternally` also relies on this timer. Unlike background

@@ -279,7 +279,7 @@ function partlyAppliedError(applied: number, all: number, cause?: unknown): Reso
  * - If the lock is lost, `extend` and `release` fail at once, and `expiration` becomes 0. In an outage, the message of an
  *   `ExecutionError` ends with the underlying error.
  * - If you call `using` with a duration of up to 1 h, fencelock renews the lock in the background. It does so three times within
- *   each duration. If fencelock renews a lock in the background, it also releases the lock when the process exits.
+ *   each duration. If fencelock renews a lock in the background, it may also release the lock when the process exits.
  * - If you override `acquire`, pass its `settings` object on to the original method. Otherwise `using` can't renew the lock in
  *   the background, and calls `extend` from a timer instead. `extend` itself retries during an outage. So after one failed
  *   `extend`, `using` aborts the routine's signal at once.

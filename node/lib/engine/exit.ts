@@ -1,8 +1,9 @@
 /**
- * Closes the clients when the process exits. A terminated worker emits no `exit`; the engine notices that case itself.
+ * Ends the clients' waits when the process exits, and finishes the releases that have begun. No lease that is held is released here:
+ * later exit handlers, workers and pending writes may still work under it. The native module releases it once those have ended.
  *
- * The native module closes its clients after the program's exit handlers. It would never get there if a handler killed the process,
- * so it closes them before such a `process.kill`. WebAssembly and Windows can't wait for the handlers, and close at the `exit` event.
+ * That module closes its clients by itself after the program's exit handlers. It would never get there if a handler killed the process,
+ * so this runs before such a `process.kill`. WebAssembly and Windows can't wait for the handlers, and use the `exit` event.
  */
 
 import { module } from "#binary";

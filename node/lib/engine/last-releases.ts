@@ -20,12 +20,12 @@ export function flushRequests(): void {
 /** Whether an exit handler or a signal's listener is running. A listener of our own would change what the signal does. */
 function isInLastHandler(): boolean {
     const isExiting = (process as { _exiting?: boolean })._exiting === true;
-    return isExiting || executionAsyncResource()?.constructor?.name === "Signal";
+    return isExiting || (module === "native" && executionAsyncResource()?.constructor?.name === "Signal");
 }
 
 /** Writes the requests now if an exit handler or a signal's listener is running. @internal */
 export function flushIfEnding(): void {
-    if (module === "native" && isInLastHandler()) {
+    if (isInLastHandler()) {
         flushRequests();
     }
 }

@@ -101,6 +101,7 @@ export interface Exports {
         now: number,
     ): void;
     close(call: number, grace: number, now: number): void;
+    close_at_exit(call: number, now: number): void;
     log(rank: number): void;
     catch_up(now: number): void;
     take_over(): void;

@@ -71,7 +71,7 @@ class GuardedClient implements EventSink {
     }
 
     close(): void {
-        this.#runner.run((wasm, now) => wasm.close(EXIT_CALL, 0, now), true, true);
+        this.#runner.run((wasm, now) => wasm.close_at_exit(EXIT_CALL, now), true, true);
     }
 
     forget(): void {

@@ -85,7 +85,7 @@ export class Port implements Native.Port, SessionListener {
 
     constructor(numbers: Float64Array, deliver: (count: number, others: unknown[] | null) => void) {
         this.#outcomes = new Outcomes(numbers, deliver, (session, event) => this.#handleEvent(session, event));
-        platform().onCrash?.(() => this.#closeSessions());
+        platform().onCrash?.(() => this.end());
     }
 
     static errorKinds(): [number, string][] {
@@ -572,24 +572,16 @@ export class Port implements Native.Port, SessionListener {
     }
 
     end(): void {
-        // As with the native module, leases that the exit ends are not reported as lost.
-        for (const held of [...this.#leases.values(), ...this.#sets.values()]) {
-            held.isWatched = false;
+        const others = [...this.#sessions].filter((session) => !session.closeAtExit());
+        if (others.length > 0) {
+            platform().guard?.closeAtExit(others);
         }
-        this.#closeSessions();
     }
 
     /** Writes the requests that wait for their batch. */
     flush(): void {
         for (const session of this.#sessions) {
             session.flush();
-        }
-    }
-
-    #closeSessions(): void {
-        const others = [...this.#sessions].filter((session) => !session.closeAtExit());
-        if (others.length > 0) {
-            platform().guard?.closeAtExit(others);
         }
     }
 }

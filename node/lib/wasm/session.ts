@@ -231,7 +231,7 @@ export class Session implements EventSink {
             return false;
         }
         const before = runner.writeCount;
-        runner.run((wasm, now) => wasm.close(EXIT_CALL, 0, now));
+        runner.run((wasm, now) => wasm.close_at_exit(EXIT_CALL, now));
         // A socket writes synchronously as much as fits into the system's buffer, so the releases have been sent.
         return this.#isClosed || runner.writeCount > before;
     }

@@ -1,10 +1,14 @@
-"""Closes fencelock at the interpreter's exit, after all exit handlers of the program."""
+"""Closes fencelock at the interpreter's exit, after all exit handlers of the program.
+
+That releases no lease that is still held: Python flushes its files later, and daemon threads go on
+until then. The engine decides about those leases at the end of the process.
+"""
 
 import atexit
 import threading
 
-from fencelock import client
-from fencelock._process import _clients, _events, _workers
+from fencelock import _native, client
+from fencelock._process import _clients, _events, _greenlets, _leases, _workers
 
 
 def _silence_daemon_threads() -> None:
@@ -21,14 +25,26 @@ def _silence_daemon_threads() -> None:
     threading.excepthook = report_unless_daemon
 
 
+def _close_clients() -> None:
+    """Finishes the releases that have begun. From then on, no lock is acquired."""
+    clients = [one._native for one in list(_clients.live_clients)]
+    _native.begin_exit([lease._native for lease in _leases.find_all_held()])
+    hub = _greenlets.current_hub()
+    if hub is None:
+        _native.close_at_exit(clients)
+        return
+    for closing in [hub.begin(one.begin_close_at_exit) for one in clients]:
+        hub.finish(*closing)
+
+
 def _shut_down() -> None:
     try:
         client.wait_for_grace_periods()
     finally:
         _clients.has_shut_down = True
         _silence_daemon_threads()
-        # This releases all leases and ends all waits. Pending callbacks then run in `stop`.
-        client.close_all()
+        # This ends all waits. Pending callbacks then run in `stop`.
+        _close_clients()
         _events.stop()
 
 
@@ -48,11 +64,6 @@ class _ExitHandler:
         # down.
         client.wait_for_grace_periods()
         _events.run_exit_hooks()
-        if _workers.will_be_joined():
-            # A `multiprocessing` worker that waits for one of our leases would block the exit.
-            for live in list(_clients.live_clients):
-                if live._native.has_leases():
-                    live._native.close()
 
     def __del__(self) -> None:
         # A new `multiprocessing` worker drops the handlers uncalled and keeps running: don't close

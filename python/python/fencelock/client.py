@@ -694,15 +694,3 @@ def wait_for_grace_periods() -> None:
         Leases(lease for lease in enclosing_leases() if isinstance(lease, Lease)).release()
     for client in closing:
         _close(client, client._grace_left())
-
-
-def close_all() -> None:
-    """Closes every client at the interpreter's exit. From then on, no lock is acquired."""
-    clients = [client._native for client in list(live_clients)]
-    hub = _greenlets.current_hub()
-    if hub is None:
-        _native.close_all(clients)
-        return
-    _native.close_all([])
-    for closing in [hub.begin(client.begin_close) for client in clients]:
-        hub.finish(*closing)

@@ -119,16 +119,9 @@ class WouldDeadlockError(FencelockError, RuntimeError):
     A wait with a time limit raises a subclass that is also an `AcquireTimeoutError`. Tracebacks
     show it as `WouldDeadlockTimeoutError`; catch either of its two bases.
 
-    Limits of deadlock detection at exit:
-        - Detecting a deadlock can take 10 s. fencelock reports a deadlock only when every thread
-          and event loop appears to be stuck.
-        - fencelock misses more deadlocks on Windows, in free-threaded Python, and with uvloop. If
-          you use trio, fencelock finds deadlocks most reliably on Linux.
-        - If you have passed the lease to a running daemon thread, that thread has 10 s to release
-          it. After those 10 s, the calls that wait for the lock raise an error.
-        - In a deadlock, the redis-py and `FileLock` drop-ins keep waiting, as the original
-          libraries do. To enable deadlock detection, pass `renew=True` to the redis-py lock, or
-          give the `FileLock` a store.
+    After the main thread has ended, a wait without a timeout raises it once the lease of an ended
+    thread has blocked that wait for 20 s. The redis-py and `FileLock` drop-ins keep waiting, as the
+    original libraries do, unless the former has `renew=True`, or the latter a store.
     """
 
     code = 2

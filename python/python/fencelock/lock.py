@@ -121,8 +121,8 @@ class Lock(LockBase[Lease]):
     def _wait(self, limit: float | None, caller_id: CallerId | None) -> Lease:
         """Blocks this thread until the engine grants the lock."""
         thread = this_thread.leases
-        # A wait without a timeout, outside the main thread, could keep the program from exiting.
-        checked = self if limit is None and thread.is_secondary else None
+        # A wait without a timeout could keep the program from exiting.
+        checked = self if limit is None else None
         interrupted = thread.wait
         try:
             thread.wait = self, limit, interrupted

@@ -52,7 +52,7 @@ module Fencelock
     # @api private
     def self.finalizer(handle_box, custody, renewing_client)
       proc do
-        # At exit, the C library releases all locks, and no warning is due.
+        # At exit, Ruby finalizes every lease, and no warning is due.
         if (handle = handle_box.pop) && !Fencelock.ending?
           renewing_client&.keep_until_closed if Native.query(:fencelock_lease_is_held, handle, :int32) != 0
           Native.fencelock_lease_forget(handle, nil)
@@ -333,6 +333,7 @@ module Fencelock
   # The finalizer of an object that is never collected runs at exit, when all other threads have ended. The C library's
   # own exit handler is too late: it doesn't run after a fatal signal, and it runs after Ruby's VM is destroyed. While
   # it waits for the server, the end of a cached native thread would crash in FFI's clean-up.
+  # This releases no lease that is still held: Ruby flushes its files only after the finalizers.
   ObjectSpace.define_finalizer(@exit_guard = Object.new, proc { FencelockCalls.close_at_end })
 
   # @api private

@@ -63,8 +63,8 @@ impl Client {
     /// Sends the requests that have room now, and fails those that have waited too long.
     pub(in crate::client) fn run_backlog(&mut self) {
         if self.machine.is_releasing_all() {
-            // A close sends the queues whatever the windows say: no lease is left to protect, and the
-            // process may end before it reads a response.
+            // A close sends the queues whatever the windows say: the process may end before it reads
+            // a response.
             for id in self.flow.all_queued() {
                 self.send_from_backlog(id);
             }

@@ -1,5 +1,5 @@
 //! Closes a client: ends its waits, lets leases continue for a grace period, then releases the
-//! rest.
+//! rest. At the program's exit it releases none of them, as the program may still write under them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,6 +39,8 @@ pub(super) struct Closing {
     stage: CloseStage,
     /// The `close` calls that wait for the client to be closed.
     calls: Vec<CallId>,
+    /// Whether the program's exit has begun this close, so that held leases stay held.
+    keeps_held: bool,
     /// How many releases were unconfirmed when the close stopped waiting for them.
     unreleased_count: Unhashed<usize>,
 }
@@ -66,6 +68,15 @@ impl Closing {
         matches!(self.stage, CloseStage::Grace { .. })
     }
 
+    /// Whether holders can still use their leases.
+    pub(super) fn serves_holders(&self) -> bool {
+        match self.stage {
+            CloseStage::Grace { .. } => true,
+            CloseStage::Releasing { .. } => self.keeps_held,
+            CloseStage::Disconnecting | CloseStage::Closed => false,
+        }
+    }
+
     pub(super) fn next_deadline(&self) -> Moment {
         match self.stage {
             CloseStage::Grace { until } | CloseStage::Releasing { until, .. } => until,
@@ -83,13 +94,37 @@ impl Machine {
         let until = now + grace;
         if let Some(closing) = &mut self.closing {
             closing.calls.push(call);
-            if let CloseStage::Grace { until: before } = &mut closing.stage {
-                *before = until.min(*before);
+            match &mut closing.stage {
+                CloseStage::Grace { until: before } => *before = until.min(*before),
+                CloseStage::Releasing { .. } if closing.keeps_held => {
+                    closing.stage = CloseStage::Grace { until };
+                }
+                _ => {}
             }
+            closing.keeps_held = false;
         } else {
-            let (stage, calls) = (CloseStage::Grace { until }, vec![call]);
-            self.closing = Some(Closing { stage, calls, unreleased_count: Unhashed(0) });
+            self.closing = Some(Closing {
+                stage: CloseStage::Grace { until },
+                calls: vec![call],
+                keeps_held: false,
+                unreleased_count: Unhashed(0),
+            });
             self.end_waits();
+        }
+    }
+
+    /// As [`close`](Self::close) without a grace period, but releases no lease that is held. If there
+    /// is one, the call ends with the releases that have begun, and the client stays connected: it
+    /// renews its leases until their holders release them, a `close` does, or the process ends.
+    pub(crate) fn close_at_exit(&mut self, call: CallId, now: Moment) {
+        // The program's own close still releases, if its grace period is over.
+        let keeps_held = self.closing.as_ref().is_none_or(|closing| {
+            closing.keeps_held
+                || matches!(closing.stage, CloseStage::Grace { until } if until > now)
+        });
+        self.close(call, Duration::ZERO, now);
+        if let Some(closing) = &mut self.closing {
+            closing.keeps_held = keeps_held;
         }
     }
 
@@ -149,20 +184,39 @@ impl Machine {
             || self.token_calls.values().any(TokenCall::is_release)
     }
 
+    /// Whether a lease is held that this close must not release.
+    fn has_lease_to_keep(&self) -> bool {
+        self.closing.as_ref().is_some_and(|closing| closing.keeps_held) && self.leases.any_held()
+    }
+
+    fn enter_stage(&mut self, stage: CloseStage) {
+        if let Some(closing) = &mut self.closing {
+            closing.stage = stage;
+        }
+    }
+
+    fn end_close_calls(&mut self) {
+        let calls = self.closing.as_mut().map(|closing| std::mem::take(&mut closing.calls));
+        for call in calls.into_iter().flatten() {
+            self.done(call);
+        }
+    }
+
     /// Advances to the next stage of closing. Returns false if no step is due.
     pub(super) fn advance_closing(&mut self, has_requests_in_flight: bool) -> bool {
         let now = self.now;
         let has_requests_in_flight = has_requests_in_flight || !self.actions.is_empty();
-        let is_drained = self.closing.as_ref().is_some_and(Closing::is_in_grace_period)
-            && !self.has_unreleased_locks();
-        let Some(closing) = &mut self.closing else { return false };
+        let Some(closing) = &self.closing else { return false };
+        let keeps_held = closing.keeps_held;
         match closing.stage {
-            CloseStage::Grace { until } if now >= until || is_drained => {
+            CloseStage::Grace { until }
+                if now >= until || !(self.has_unreleased_locks() || self.has_lease_to_keep()) =>
+            {
                 let (until, limit) = (now + CLOSE_TIMEOUT, now + MAX_RELEASE_TIME);
-                closing.stage = CloseStage::Releasing { until, limit };
+                self.enter_stage(CloseStage::Releasing { until, limit });
                 self.actions.push_back(Action::SendReleases);
                 self.retry_releases_now();
-                for lease in self.leases.held() {
+                for lease in if keeps_held { Vec::new() } else { self.leases.held() } {
                     self.mark_lost(lease, LossReason::Closed);
                     self.release_unawaited(lease);
                 }
@@ -170,20 +224,22 @@ impl Machine {
             CloseStage::Releasing { until, .. }
                 if now >= until || !(has_requests_in_flight || self.background_jobs.is_busy()) =>
             {
-                closing.stage = CloseStage::Disconnecting;
                 self.warn_of_unreleased();
+                // The process may end before the next summary is due.
+                self.warnings.log_summaries(Moment::NEVER, &mut self.log_records);
+                if self.has_lease_to_keep() {
+                    // Disconnecting would free the leases of a ZooKeeper session or a file.
+                    self.enter_stage(CloseStage::Grace { until: Moment::NEVER });
+                    self.end_close_calls();
+                    return true;
+                }
+                self.enter_stage(CloseStage::Disconnecting);
                 for lease in self.background_jobs.unreleased_leases() {
                     self.end_release_wait(lease, Err(Error::closed()));
                 }
-                // The process may end before the next summary is due.
-                self.warnings.log_summaries(Moment::NEVER, &mut self.log_records);
                 self.actions.push_back(Action::Shutdown { until });
             }
-            CloseStage::Closed if !closing.calls.is_empty() => {
-                for call in std::mem::take(&mut closing.calls) {
-                    self.done(call);
-                }
-            }
+            CloseStage::Closed if !closing.calls.is_empty() => self.end_close_calls(),
             _ => return false,
         }
         true

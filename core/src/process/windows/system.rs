@@ -51,6 +51,11 @@ pub(super) fn call_at_exit(handler: extern "C" fn()) -> bool {
     unsafe { libc::atexit(handler) == 0 }
 }
 
+/// Runs the work: Windows has no `pthread_cancel`.
+pub fn without_cancellation<T>(work: impl FnOnce() -> T) -> T {
+    work()
+}
+
 /// Whether process exit has already stopped all other threads. They may have held any
 /// mutex, and sockets may not work any more.
 pub(super) fn is_last_thread() -> bool {

@@ -26,7 +26,7 @@ def keep_for_leases(client: ClientBase) -> None:
 
     The program may have kept neither the client nor the lease, as in `if
     connect().lock(name).try_acquire():`. The client must also stay alive because the exit of a
-    `multiprocessing` worker releases only the leases of live clients.
+    `multiprocessing` worker finishes only the releases of live clients.
     """
     if not client._native.has_leases():
         return

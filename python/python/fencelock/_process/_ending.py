@@ -1,54 +1,83 @@
-"""Fails deadlocked waits that would keep the program from exiting.
+"""Limits the waits that would keep the program from exiting.
 
-After the main thread has ended, Python waits for the other threads. If they all wait for locks that
-this process holds, or for each other, the program would keep the locks forever. A watcher thread
-then fails the waits. No lease is released here, since any thread may be working under it.
+After the main thread has ended, Python waits for the other threads, and runs the exit handlers. If
+one of them waits without a timeout for a lock that an ended thread still holds, the program would
+keep that lock forever. Such a wait fails after `WAIT_LIMIT`. No lease is released here, since any
+thread may be working under it.
 """
 
 from __future__ import annotations
 
-import contextlib
 import sys
 import threading
 import time
 from typing import TYPE_CHECKING, Any, Final
-from weakref import WeakKeyDictionary, WeakSet, ref
+from weakref import ref
 
 from fencelock import _native
-from fencelock._process import _events, _forks, _frames, _greenlets, _leases, _stalls
+from fencelock._process import _events, _forks, _greenlets, _leases
 from fencelock._process._clients import live_clients
-from fencelock._process._stalls import LoopWait, Stall, Wait
 from fencelock.errors import WouldDeadlockError
 
 if TYPE_CHECKING:
     from fencelock._api._base import LeaseBase, LockBase
 
-_ENDLESS_GRACE: Final = 1e9
-"""A grace period that is effectively infinite, in seconds."""
-
-DAEMON_GRACE = 10.0
-"""How many seconds a daemon thread gets to release a lease that blocks the program's exit."""
+WAIT_LIMIT = 20.0
+"""For how many seconds the lease of an ended thread may block a wait."""
 
 _CHECK_INTERVAL: Final = 0.25
-"""The seconds between the watcher's checks."""
+"""The seconds between the checks of the tasks' waits."""
 
-_REQUIRED_REPEATS: Final = 3
-"""How many checks in a row must find the same stalls. A woken thread looks stalled until it runs.
-"""
+has_main_ended = False
+"""Whether the main thread has ended, so that waits are checked."""
+
+
+class Wait:
+    """A wait for a lock, without a timeout."""
+
+    def __init__(self, lock: LockBase[Any]) -> None:
+        self._lock = lock
+        self._blocked_since: float | None = None
+
+    def find_error(self) -> WouldDeadlockError | None:
+        """Returns the error with which the wait is to fail now, if any. Call it at intervals."""
+        lease, now = _find_blocker(self._lock), time.monotonic()
+        if lease is None:
+            self._blocked_since = None
+            return None
+        if self._blocked_since is None:
+            self._blocked_since = now
+        if now - self._blocked_since < WAIT_LIMIT:
+            return None
+        text = (
+            f"lock {lease.name!r}: a thread of this process has ended without releasing it, and "
+            f"this wait has kept the program from exiting for {WAIT_LIMIT:g} s; release it in a "
+            "`with` block, or give the wait a timeout if another thread releases it later"
+        )
+        return WouldDeadlockError(text, lock=lease.name)
+
+
+class LoopWait(Wait):
+    """A task's wait. A thread checks it, as trio's loop offers no timers."""
+
+    def fail(self, error: Exception) -> None:
+        """Makes the wait raise `error`. Any thread may call this."""
+        raise NotImplementedError
+
 
 loop_waits: set[ref[LoopWait]] = set()
-"""The waits without a timeout of all tasks that run outside the main thread."""
+"""The waits without a timeout of all tasks that may outlive the main thread."""
 
 _waits: dict[int, Wait] = {}
 """The blocking waits without a timeout, by thread id. Filled only after the main thread ends."""
+
+_watchers: list[tuple[threading.Thread | None, threading.Event]] = []
+"""The threads that check `loop_waits`, each with the event that ends it. A race can start two."""
 
 _is_registered_after_pools: bool | None = None
 """Whether `concurrent.futures` was imported when our exit hook was last registered; None if the
 hook has not been registered.
 """
-
-_forks.after_fork(_waits.clear)
-_forks.after_fork(loop_waits.clear)
 
 
 def register_exit_hook() -> None:
@@ -65,22 +94,17 @@ def register_exit_hook() -> None:
                 register(_on_main_thread_end)
             except RuntimeError:
                 # Python refuses new hooks once the main thread has ended.
-                _start_watcher()
+                _begin_checks()
 
 
 def _on_main_thread_end() -> None:
-    if _greenlets.current_hub() is not None or not non_daemon_threads():
+    if _greenlets.current_hub() is not None:
         return
-    if getattr(sys, "last_type", None) is KeyboardInterrupt:
-        # Ctrl-C should stop the whole program, not only the main thread.
-        _close_clients()
-    _start_watcher()
-
-
-def _close_clients() -> None:
-    """Ends every wait with `ClosedError`. Leases are kept until their holders release them."""
-    for client in list(live_clients):
-        client._native.begin_close(_native.Port(), 0, _ENDLESS_GRACE)
+    if getattr(sys, "last_type", None) is KeyboardInterrupt and non_daemon_threads():
+        # Ctrl-C should stop the whole program, so end every wait with `ClosedError`.
+        for client in list(live_clients):
+            client._native.begin_close_at_exit(_native.Port(), 0)
+    _begin_checks()
 
 
 def non_daemon_threads() -> list[threading.Thread]:
@@ -89,119 +113,83 @@ def non_daemon_threads() -> list[threading.Thread]:
     return [other for other in threading.enumerate() if not other.daemon and other is not main]
 
 
+def _begin_checks() -> None:
+    global has_main_ended
+    has_main_ended = True
+    _native.note_main_thread_ended()
+    watch_loop_waits()
+
+
 def check_wait(lock: LockBase[Any]) -> None:
-    """Registers or polls this thread's wait. The extension calls it after the main thread ends.
+    """Checks this thread's wait. The extension calls it at intervals after the main thread ends.
 
     Raises:
-        WouldDeadlockError: The watcher has found that the wait would never end.
+        WouldDeadlockError: The lease of an ended thread has blocked the wait for too long.
     """
-    error = _waits.setdefault(threading.get_ident(), Wait(lock)).error
-    if error is not None:
+    if error := _waits.setdefault(threading.get_ident(), Wait(lock)).find_error():
         raise error
 
 
 def end_wait() -> None:
-    """Unregisters the wait that `check_wait` registered for the calling thread."""
+    """Forgets the wait that `check_wait` has checked for the calling thread."""
     _waits.pop(threading.get_ident(), None)
 
 
-def _start_watcher() -> None:
-    _native.note_main_thread_ended()
-    if not any(other.name == _Watcher.NAME for other in threading.enumerate()):
-        # The system may refuse another thread. Locks work without the watcher.
-        with contextlib.suppress(RuntimeError):
-            _greenlets.start_daemon(_Watcher().run, _Watcher.NAME)
-
-
-class _Watcher:
-    """Looks for deadlocked waits periodically, once the main thread has ended."""
-
-    NAME: Final = "fencelock-ending"
-
-    def __init__(self) -> None:
-        self._blocking_since: WeakKeyDictionary[LeaseBase, float] = WeakKeyDictionary()
-        self._logged_blockers: WeakSet[LeaseBase] = WeakSet()
-        self._last_stalls: list[Stall] = []
-        self._same_stalls_count = 0
-
-    def run(self) -> None:
-        """Checks the waits until no non-daemon thread is left."""
-        while non_daemon_threads():
-            time.sleep(_CHECK_INTERVAL)
-            # An event loop that wakes up may change a collection while `_check` iterates over it.
-            with contextlib.suppress(RuntimeError):
-                self._check()
-
-    def _check(self) -> None:
-        waits = [*_waits.copy().values(), *filter(None, (weak() for weak in loop_waits.copy()))]
-        if not waits:
-            self._last_stalls = []
+def watch_loop_waits() -> None:
+    """Starts the thread that checks `loop_waits`, if the main thread has ended."""
+    if has_main_ended and loop_waits and not _watchers:
+        stop = threading.Event()
+        try:
+            watcher = _greenlets.start_daemon(lambda: _check_loop_waits(stop), "fencelock-ending")
+        except RuntimeError:
+            # The system may refuse another thread. Locks work without the watcher.
             return
-        # Read the threads before the leases: a thread may release a lease just before it ends.
-        main, frames = threading.main_thread(), _frames.current_frames()
-        threads = [
-            other
-            for other in threading.enumerate()
-            if other is not main and not _is_fencelock_thread(other)
-        ]
-        stalls: dict[threading.Thread, Stall] = {}
-        for thread in threads:
-            own = [wait for wait in waits if wait.thread is thread]
-            if stall := _stalls.classify_thread(own, frames.get(thread.ident or 0)):
-                stalls[thread] = stall
-        unexpiring = [lease for lease in _leases.find_all_held() if lease._is_held_indefinitely()]
-        blockers = _stalls.find_blockers(stalls, unexpiring)
-        overdue = {wait: lease for wait, lease in blockers.items() if self._is_overdue(lease)}
-        non_daemon_stalls = [stalls.get(other) for other in threads if not other.daemon]
-        if all(other in stalls and stalls[other].is_certain for other in threads):
-            current, deadlocked = list(stalls.values()), blockers
-        elif all(stall and (stall.waits or not stall.can_be_woken) for stall in non_daemon_stalls):
-            # A daemon thread is still running, and the program may have passed it the lease.
-            current, deadlocked = list(filter(None, non_daemon_stalls)), overdue
-        else:
-            current, deadlocked = [], {}
-        self._same_stalls_count = self._same_stalls_count + 1 if current == self._last_stalls else 1
-        self._last_stalls = current
-        if deadlocked and self._same_stalls_count >= _REQUIRED_REPEATS:
-            self._last_stalls = []
-            _fail_waits(deadlocked)
-        elif not deadlocked:
-            self._log_blockers(set(overdue.values()))
-
-    def _is_overdue(self, lease: LeaseBase) -> bool:
-        """Whether the lease has blocked a wait for at least `DAEMON_GRACE`."""
-        now = time.monotonic()
-        return now - self._blocking_since.setdefault(lease, now) >= DAEMON_GRACE
-
-    def _log_blockers(self, blockers: set[LeaseBase]) -> None:
-        for lease in blockers - set(self._logged_blockers):
-            self._logged_blockers.add(lease)
-            _events.logger.warning(
-                "lock %r: a thread waits for it, and the thread that acquired it has ended or "
-                "waits too; the program can't end until another thread releases it",
-                lease.name,
-                extra=_events.log_extra(lease.name, fence=lease.fence),
-            )
+        _watchers.append((watcher, stop))
 
 
-def _fail_waits(blockers: dict[Wait, LeaseBase]) -> None:
-    """Fails deadlocked waits with `WouldDeadlockError`.
+def _check_loop_waits(stop: threading.Event) -> None:
+    while not stop.wait(_CHECK_INTERVAL):
+        for weak in loop_waits.copy():
+            if (wait := weak()) is not None and (error := wait.find_error()):
+                wait.fail(error)
 
-    If some are blocked by leases of ended threads, only those fail, as that may unblock the rest.
+
+@_events.at_stop
+def _stop_watchers() -> None:
+    """Ends our threads, as the exit releases no lease while any other thread is left."""
+    for watcher, stop in _watchers:
+        stop.set()
+        if watcher is not None:
+            _greenlets.join(watcher, 1)
+
+
+def _find_blocker(wanted: LockBase[Any]) -> LeaseBase | None:
+    """Returns a lease of an ended thread that blocks `wanted`, or another lock of its `lock_all`.
+
+    Returns None if the leases of ended threads are not enough to block any of these locks.
     """
     ended = {None, threading.main_thread().ident}
-    first = {wait: lease for wait, lease in blockers.items() if lease._native.thread in ended}
-    for wait, lease in (first or blockers).items():
-        text = (
-            f"lock {lease.name!r}: this process holds it, but the main thread has ended and all "
-            "other threads wait, so this wait would never end; release it in a `with` block, or "
-            "give the wait a timeout if a daemon thread releases it"
-        )
-        wait.fail(WouldDeadlockError(text, lock=lease.name))
+    by_key: dict[object, list[LeaseBase]] = {}
+    for lease in _leases.find_all_held():
+        if lease._native.thread in ended and lease._is_held_indefinitely():
+            by_key.setdefault(lease._lock._key, []).append(lease)
+    for lock in (wanted, *wanted._others):
+        conflicting = [
+            lease for lease in by_key.get(lock._key, ()) if not (lock.shared and lease._lock.shared)
+        ]
+        taken = sum(1 if lease._lock.slots else lock.slots or 1 for lease in conflicting)
+        if taken >= (lock.slots or 1):
+            return conflicting[0]
+    return None
 
 
-def _is_fencelock_thread(thread: threading.Thread) -> bool:
-    return thread.daemon and thread.name.startswith("fencelock-")
+@_forks.after_fork
+def _after_fork() -> None:
+    global has_main_ended
+    has_main_ended = False
+    _waits.clear()
+    loop_waits.clear()
+    _watchers.clear()
 
 
 _native.use_hook("check_wait", check_wait)

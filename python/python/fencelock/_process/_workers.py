@@ -41,16 +41,6 @@ def register_finalizer() -> None:
         util.Finalize(None, _on_worker_exit, exitpriority=0)
 
 
-def will_be_joined() -> bool:
-    """Whether the exit handler of `multiprocessing` has yet to wait for a worker."""
-    util, process = (sys.modules.get(f"multiprocessing.{name}") for name in ("util", "process"))
-    if util is None or process is None or util.is_exiting():
-        return False
-    # A forked child inherits the list of workers, and `active_children` would poll them.
-    workers = [worker for worker in process._children.copy() if worker._parent_pid == os.getpid()]
-    return any(not worker.daemon and worker.is_alive() for worker in workers)
-
-
 def _after_fork() -> None:
     util = sys.modules.get("multiprocessing.util")
     if util is not None:

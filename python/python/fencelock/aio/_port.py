@@ -333,14 +333,6 @@ def active_loops() -> list[asyncio.AbstractEventLoop]:
     return [loop for loop in loops if loop is not None and loop.is_running()]
 
 
-def count_operations(loop: asyncio.AbstractEventLoop) -> int:
-    """Returns how many engine operations a loop is waiting for. Any thread may call this."""
-    port = _find_port(loop)
-    receivers = {} if port is None else port.receivers.copy()
-    callbacks = _LossCallback, _SetLossCallback
-    return sum(not isinstance(receiver, callbacks) for receiver in receivers.values())
-
-
 def get_port(loop: asyncio.AbstractEventLoop) -> Port:
     """Returns the running loop's port. The first call opens it."""
     if _forks.generation != _native.fork_generation():

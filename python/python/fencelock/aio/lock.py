@@ -23,6 +23,7 @@ from fencelock._arguments import _hints
 from fencelock._arguments._deferred import refuse_class, refuse_deferred_work
 from fencelock._arguments._options import Duration, optional_seconds, timeout_seconds
 from fencelock._arguments._templates import refuse_template
+from fencelock._process import _ending
 from fencelock._process._no_gil import NO_GIL
 from fencelock._scopes._commits import CommitGuard
 from fencelock._scopes._entries import FrameInfo, find_with_frame
@@ -184,8 +185,8 @@ class Lock(LockBase[Lease]):
         entry = waits.add(self)
         others = [waits.add(one) for one in self._others] if self._others else ()
         try:
-            # A secondary thread's wait without a timeout could keep the program from exiting.
-            if limit is None and thread.is_secondary:
+            # A wait without a timeout that outlives the main thread could block the exit.
+            if limit is None and (thread.is_secondary or _ending.has_main_ended):
                 native = await _unbounded.acquire(self)
             else:
                 native = await run_operation(self._native.begin_acquire, limit)

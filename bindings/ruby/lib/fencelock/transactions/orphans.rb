@@ -34,7 +34,7 @@ module Fencelock
           @thread = Thread.new { Thread.handle_interrupt(Object => :immediate) { serve } }
           @thread.name = "fencelock-transactions"
         rescue ThreadError
-          # No thread can start while the process exits, which frees all locks anyway.
+          # No thread can start while the process exits, after which its locks expire anyway.
         end
 
         def serve

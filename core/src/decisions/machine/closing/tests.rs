@@ -78,6 +78,32 @@ fn a_close_sends_a_release_that_waits_for_its_retry_and_warns_if_it_fails() {
 }
 
 #[test]
+fn an_exit_finishes_releases_and_keeps_held_leases_until_a_close() {
+    let mut stage = Stage::new(5 * SECOND, ExpirySupport::Lease);
+    let [held, dropped] = ["held", "dropped"].map(|name| stage.lease(&lock(name, with_ttl(TTL))));
+    let run_close = |stage: &mut Stage, close| {
+        let mut released = Vec::new();
+        let is_done = |event| matches!(event, Event::Done { call } if call == close);
+        while !is_done(stage.run(|sent| {
+            if let Request::Release { claim, .. } = &sent.request {
+                released.push(claim.name.to_string());
+            }
+            healthy(sent)
+        })) {}
+        released
+    };
+    stage.machine.drop_lease(dropped, stage.now);
+    stage.machine.close_at_exit(CallId(2), stage.now);
+    assert_eq!(run_close(&mut stage, CallId(2)), ["dropped"]);
+    stage.machine.check(held, stage.now).unwrap();
+
+    // An exit right behind the program's own close doesn't undo that.
+    stage.machine.close(CallId(3), Duration::ZERO, stage.now);
+    stage.machine.close_at_exit(CallId(4), stage.now);
+    assert_eq!(run_close(&mut stage, CallId(3)), ["held"]);
+}
+
+#[test]
 fn many_unreleased_leases_cause_only_a_few_warnings() {
     let locks: Vec<Arc<str>> = (0..1000).map(|number| number.to_string().into()).collect();
     let warnings = unreleased_warnings(locks.iter());

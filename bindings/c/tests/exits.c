@@ -1,0 +1,172 @@
+// An exit frees a lock only after the program's last write, and the library lets its threads and
+// its process end. Each case runs in a child, and takes the lock of its own name.
+#include "check.h"
+#include <pthread.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+// A forked child lacks the parent's threads, so memory that only they refer to looks leaked.
+const char *__asan_default_options(void) { return "detect_leaks=0"; }
+
+static fencelock_client *client;
+static fencelock_lease *lease;
+static const char *name;
+
+// Takes the lock for longer than the test lasts, so that only a release frees it.
+static void take(void) {
+  fencelock_options *options = NULL;
+  client = connected();
+  OK(fencelock_options_new(&options, &error));
+  OK(fencelock_options_set_ttl_ms(options, 600000, &error));
+  OK(fencelock_acquire(client, name, strlen(name), HANG_LIMIT_MS, options, &lease, &error));
+  CHECK(fencelock_options_free(options) == FENCELOCK_OK);
+}
+
+static void *sleep_for_ever(void *) {
+  for (;;)
+    pause();
+  return NULL;
+}
+
+static pthread_t start(void *(*work)(void *)) {
+  pthread_t thread;
+  CHECK(pthread_create(&thread, NULL, work, NULL) == 0);
+  return thread;
+}
+
+static void ignore_loss(void *, int32_t) {}
+
+static void ignore_line(void *, int32_t, const char *) {}
+
+static ssize_t write_under_the_lock(void *, const char *, size_t length) {
+  OK(fencelock_lease_renew(lease, &error));
+  return (ssize_t)length;
+}
+
+static void leave_a_buffer(void) {
+  take();
+  // The thread for callbacks is none of the program's.
+  OK(fencelock_lease_on_lost(lease, ignore_loss, NULL, &error));
+  FILE *file = fopencookie(NULL, "w", (cookie_io_functions_t){.write = write_under_the_lock});
+  CHECK(file != NULL && fputs("unflushed", file) >= 0);
+}
+
+static void use_and_free_the_lease(void) {
+  OK(fencelock_lease_renew(lease, &error));
+  CHECK(fencelock_lease_free(taken(client, "late")) == FENCELOCK_OK);
+  CHECK(fencelock_lease_free(lease) == FENCELOCK_OK);
+}
+
+// Beside the thread, only the handler's own release can free the lock.
+static void release_in_a_late_handler(void) {
+  CHECK(atexit(use_and_free_the_lease) == 0);
+  take();
+  start(sleep_for_ever);
+}
+
+static void (*destructor)(void);
+
+[[gnu::destructor]] static void run_destructor(void) {
+  if (destructor != NULL)
+    destructor();
+}
+
+static void release_in_a_destructor(void) {
+  destructor = use_and_free_the_lease;
+  take();
+  start(sleep_for_ever);
+}
+
+static void leave_a_thread(void) {
+  take();
+  start(sleep_for_ever);
+}
+
+static void leave_a_thread_and_a_forgotten_lease(void) {
+  leave_a_thread();
+  OK(fencelock_lease_forget(lease, &error));
+}
+
+static void leave_a_child(void) {
+  take();
+  CHECK(popen("cat", "w") != NULL);
+}
+
+// A later client has to start the threads again.
+static void *use_two_clients(void *) {
+  OK(fencelock_set_log(FENCELOCK_LOG_DEBUG, ignore_line, NULL, &error));
+  for (int round = 0; round < 2; round++) {
+    take();
+    OK(fencelock_lease_on_lost(lease, ignore_loss, NULL, &error));
+    OK(fencelock_release(lease, &error));
+    CHECK(!fencelock_lease_free(lease) && !fencelock_client_free(client));
+  }
+  return NULL;
+}
+
+static void use_clients_at_the_end(void) { use_two_clients(NULL); }
+
+// The handler runs once every thread has ended, also the library's.
+static void end_the_main_thread(void) {
+  CHECK(atexit(use_clients_at_the_end) == 0);
+  start(use_two_clients);
+  pthread_exit(NULL);
+}
+
+static void *work_while_cancelled(void *) {
+  CHECK(pthread_cancel(pthread_self()) == 0);
+  take();
+  // Some of these go over the thread's own connection, once it has one.
+  for (int round = 0; round < 20; round++)
+    CHECK(fencelock_lease_free(taken(client, "beside")) == FENCELOCK_OK);
+  OK(fencelock_release(lease, &error));
+  pthread_testcancel();
+  return NULL;
+}
+
+static void cancel_a_thread(void) {
+  void *result = NULL;
+  CHECK(pthread_join(start(work_while_cancelled), &result) == 0);
+  CHECK(result == PTHREAD_CANCELED && !is_held(lease));
+}
+
+#define CASE(run, is_freed) {#run, run, is_freed}
+
+static const struct {
+  const char *name;
+  void (*run)(void);
+  bool is_freed;
+} CASES[] = {
+    CASE(leave_a_buffer, true),
+    CASE(release_in_a_late_handler, true),
+    CASE(release_in_a_destructor, true),
+    CASE(leave_a_thread, false),
+    CASE(leave_a_thread_and_a_forgotten_lease, false),
+    CASE(leave_a_child, false),
+    CASE(end_the_main_thread, true),
+    CASE(cancel_a_thread, true),
+};
+
+int main(void) {
+  const size_t count = sizeof CASES / sizeof *CASES;
+  // This process connects last, so that a child's handler can be older than the library's.
+  for (size_t i = 0; i < count; i++) {
+    name = CASES[i].name;
+    fprintf(stderr, "%s\n", name);
+    pid_t pid = fork();
+    if (pid == 0) {
+      CASES[i].run();
+      return 0;
+    }
+    int status = -1;
+    CHECK(waitpid(pid, &status, 0) == pid && status == 0);
+  }
+  client = connected();
+  for (size_t i = 0; i < count; i++) {
+    name = CASES[i].name;
+    fprintf(stderr, "the lock of %s\n", name);
+    EXPECT(CASES[i].is_freed ? FENCELOCK_OK : FENCELOCK_ACQUIRE_TIMEOUT,
+           fencelock_acquire(client, name, strlen(name), CASES[i].is_freed ? HANG_LIMIT_MS : 0,
+                             NULL, &lease, &error));
+  }
+}

@@ -1,0 +1,142 @@
+//! Closes the clients as late in the exit as Linux allows, and decides whether that releases the
+//! leases that the program still holds.
+//!
+//! `exit` runs the exit handlers and C++ destructors, then the destructors of the libraries, and
+//! then flushes stdio. Ours is one of those libraries. glibc also runs a handler that is registered
+//! by then, after the last library. If that handler finds no other thread and no child process, and
+//! flushes stdio itself, no write of the program can follow.
+
+#![expect(unsafe_code, reason = "destructors, exit handlers and stdio have no safe interface")]
+
+use std::sync::Arc;
+
+use rustix::thread::{Pid, gettid};
+
+use super::per_process::PerProcess;
+use super::{engine, exit};
+use crate::base::sync::Mutex;
+
+/// The low number puts it behind the program's own destructors, if we are linked into the program.
+#[used]
+#[unsafe(link_section = ".fini_array.00099")]
+static DESTRUCTOR: extern "C" fn() = run_destructor;
+
+static OWN_THREADS: PerProcess<Mutex<Vec<Pid>>> = PerProcess::new();
+
+/// Makes the linker take the destructor from a static library.
+pub(super) fn link() {
+    std::hint::black_box(&raw const DESTRUCTOR);
+}
+
+/// Lists the calling thread as one that runs no code of the program, until it is dropped.
+pub(super) struct OwnThread(Arc<Mutex<Vec<Pid>>>);
+
+impl OwnThread {
+    pub(super) fn list() -> Self {
+        let threads = OWN_THREADS.get_or_init(Mutex::default);
+        threads.lock().push(gettid());
+        Self(threads)
+    }
+}
+
+impl Drop for OwnThread {
+    fn drop(&mut self) {
+        let own = gettid();
+        self.0.lock().retain(|thread| *thread != own);
+    }
+}
+
+extern "C" fn run_destructor() {
+    // Without a running engine, no client has work, and this library may be about to be unloaded.
+    if !engine::is_running() {
+        return;
+    }
+    #[cfg(target_env = "gnu")]
+    if glibc::close_after_all_libraries() {
+        return;
+    }
+    exit::close_at_end();
+}
+
+#[cfg(target_env = "gnu")]
+mod glibc {
+    use std::ffi::{c_int, c_void};
+    use std::panic::catch_unwind;
+    use std::ptr::null_mut;
+    use std::{fs, io};
+
+    use rustix::io::Errno;
+    use rustix::process::{WaitId, WaitIdOptions, waitid};
+    use rustix::thread::gettid;
+
+    use super::OWN_THREADS;
+    use crate::process::exit::{self, HeldLeases};
+    use crate::process::system::without_cancellation;
+
+    /// The kernel's flag for a thread that has ended, and is still listed for a moment.
+    const PF_EXITING: u64 = 0x4;
+    /// The one thread that Node doesn't stop at its exit. It only waits for the debugger's signal.
+    const NODE_INSPECTOR: &str = "(SignalInspector";
+
+    unsafe extern "C" {
+        fn __cxa_atexit(
+            handler: extern "C" fn(*mut c_void),
+            argument: *mut c_void,
+            library: *mut c_void,
+        ) -> c_int;
+    }
+
+    /// Registers the last exit handler. Returns false on failure.
+    pub(super) fn close_after_all_libraries() -> bool {
+        // `atexit` would name our library, whose own destructors would then run the handler.
+        // SAFETY: the handler is a plain function, and the engine's thread keeps its library loaded.
+        unsafe { __cxa_atexit(close_last, null_mut(), null_mut()) == 0 }
+    }
+
+    extern "C" fn close_last(_: *mut c_void) {
+        without_cancellation(|| {
+            let is_alone = || !has_children() && has_other_threads().is_ok_and(|has| !has);
+            if catch_unwind(is_alone).unwrap_or(false) {
+                // SAFETY: NULL stands for all streams, and no other thread can have locked one.
+                unsafe { libc::fflush(null_mut()) };
+                exit::close_clients(HeldLeases::Release);
+            } else {
+                exit::close_at_end();
+            }
+        });
+    }
+
+    /// Whether a child has not been waited for. It may yet write what it got, as through `popen`.
+    fn has_children() -> bool {
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        !matches!(waitid(WaitId::All, options), Err(Errno::CHILD))
+    }
+
+    /// Whether a thread besides this one could run code of the program.
+    fn has_other_threads() -> io::Result<bool> {
+        let mut own = OWN_THREADS.get().map_or_default(|threads| threads.lock().clone());
+        own.push(gettid());
+        for thread in fs::read_dir("/proc/self/task")? {
+            let thread = thread?;
+            let id = thread.file_name().to_str().and_then(|id| id.parse().ok());
+            if own.iter().any(|own| Some(own.as_raw_nonzero()) == id) {
+                continue;
+            }
+            match fs::read(thread.path().join("stat")) {
+                Ok(stat) if can_write(&String::from_utf8_lossy(&stat)) => return Ok(true),
+                Ok(_) => {}
+                // The thread has ended since it was listed.
+                Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ESRCH)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(false)
+    }
+
+    /// Reads a thread's `stat`: its id, its name in parentheses, six other fields, and its flags.
+    fn can_write(stat: &str) -> bool {
+        let Some((name, fields)) = stat.rsplit_once(") ") else { return true };
+        let flags = fields.split(' ').nth(6).and_then(|flags| flags.parse::<u64>().ok());
+        flags.is_none_or(|flags| flags & PF_EXITING == 0) && !name.ends_with(NODE_INSPECTOR)
+    }
+}
