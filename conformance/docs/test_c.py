@@ -35,10 +35,12 @@ CLAIMED = {f"examples/{name}" for name in marked("examples/") if name.endswith((
 CLAIMED.add("readme/lock.c")
 # This example runs until it is stopped.
 WORKER = "examples/stopping.c"
+# This example outlives the process that is started.
+DAEMON = "examples/daemon.c"
 # The examples that a page shows or links to.
 PROGRAMS = sorted(
     {f"examples/{file.name}" for file in C.glob("examples/*") if file.suffix in (".c", ".cpp")}
-    - {WORKER}
+    - {WORKER, DAEMON}
 )
 # Libraries that an example needs besides fencelock.
 LIBRARIES = {"examples/fenced.c": ["-lhiredis"], "examples/checkout.cpp": ["-lhiredis"]}
@@ -364,6 +366,15 @@ def test_worker_finishes_and_releases_at_sigterm(
     is_free = prefix.compile(probe, tmp_path, *prefix.pkg_config("--libs"))
     interrupt_worker([worker], tmp_path, redis_url)
     prefix.run(redis_url, is_free, "send-invoices")
+
+
+def test_daemon_keeps_its_lock_through_fork_and_exec(
+    prefix: Prefix, redis_url: str, tmp_path: Path
+) -> None:
+    daemon = prefix.compile(C / DAEMON, tmp_path, *prefix.pkg_config("--libs"))
+    # Each line follows an adoption, and a second start needs the release of the first.
+    for _ in range(2):
+        assert prefix.run(redis_url, daemon) == "started\nrestarted\n"
 
 
 def test_install_honours_destdir(tmp_path: Path) -> None:
