@@ -54,9 +54,10 @@ def is_taken(client: fencelock.Client) -> bool:
     return bool(client.inspect("a").holders)
 
 
-def read(alias: str = "default") -> None:
+def read(alias: str = "default") -> object:
     with connections[alias].cursor() as cursor:
         cursor.execute("SELECT 1")
+    return None
 
 
 def roll_back(work: Callable[[], object] = pay) -> None:

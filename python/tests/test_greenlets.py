@@ -339,7 +339,8 @@ client, events = fencelock.connect(), []
 
 def request():
     with transaction.atomic():
-        client.lock(name).acquire().release()
+        with client.lock(name):
+            connection.cursor().execute("SELECT 1")
         events.append("kept")
         until(lambda: client.inspect(name).waiters)
         events.append("commit")

@@ -17,6 +17,7 @@ import fencelock.aio
 from conftest import eventually
 from django_project import committed as committed
 from django_project import database as database
+from django_project import read
 
 pytestmark = pytest.mark.file
 
@@ -237,13 +238,13 @@ def test_an_unread_response_does_not_block_its_own_caller(client: fencelock.Clie
 
 
 def test_the_lock_outlasts_both_the_stream_and_a_transaction(client: fencelock.Client) -> None:
+    rows = states(client)
     with transaction.atomic():
-        response = export(client, states(client))
+        response: Any = client.locked("a")(lambda: read() or StreamingHttpResponse(rows))()
     assert response.getvalue() == b"heldheld"
     wait_until_free(client)
     with transaction.atomic():
-        response = export(client, states(client))
-        response.getvalue()
+        export(client, (read() or b"" for _ in "1")).getvalue()
         with client.lock("a") as lease:
             assert lease._was_kept
     assert state(client) == "free"

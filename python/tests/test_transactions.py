@@ -347,8 +347,92 @@ def test_a_lock_is_free_for_the_hooks_of_the_last_database(client: fencelock.Cli
     with transaction.atomic("other"), transaction.atomic():
         for alias in ("default", "other"):
             transaction.on_commit(lambda: taken.append(is_taken(client)), alias)
-        client.lock("a").acquire().release()
+        with client.lock("a"):
+            read("other")
+            read()
     assert taken == [True, False]
+
+
+USES: dict[str, Callable[[Any], object]] = {
+    "query": lambda _cursor: read(),
+    "driver's connection": lambda _cursor: connection.connection.execute(INSERT),
+    "driver's cursor": lambda cursor: cursor.fetchall(),
+}
+
+
+@pytest.mark.parametrize("use", USES)
+def test_only_the_database_that_is_used_under_a_lock_keeps_it(
+    client: fencelock.Client, use: str
+) -> None:
+    with transaction.atomic("other"):
+        read("other")
+        with transaction.atomic(), connection.cursor() as cursor:
+            pay()
+            with client.lock("a"):
+                pass
+            assert not is_taken(client)
+            with client.lock("a"):
+                USES[use](cursor)
+            assert is_taken(client)
+        assert not is_taken(client)
+
+
+def test_a_read_only_transaction_keeps_no_lock(client: fencelock.Client) -> None:
+    def skip(*_arguments: object) -> None:
+        """SQLite lacks the statement."""
+
+    with transaction.atomic():
+        with connection.execute_wrapper(skip):
+            connection.cursor().execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE, READ ONLY")
+        with client.lock("a"):
+            read()
+        assert not is_taken(client)
+
+
+@pytest.mark.parametrize("inner", ["savepoint", "no savepoint", "none"])
+def test_a_lock_covers_the_hooks_of_a_transaction_that_began_under_it(
+    client: fencelock.Client, inner: str
+) -> None:
+    def note() -> None:
+        taken.append(is_taken(client))
+
+    def lock_again() -> None:
+        client.lock("a").acquire(0).release()
+        note()
+
+    taken: list[bool] = []
+    with transaction.atomic():
+        for hook in (note, lock_again):
+            with client.lock("a"), contextlib.ExitStack() as stack:
+                if inner != "none":
+                    stack.enter_context(transaction.atomic(savepoint=inner == "savepoint"))
+                pay()
+                transaction.on_commit(hook)
+        transaction.on_commit(note)
+    assert taken == [inner != "none", inner != "none", False]
+
+
+@pytest.mark.parametrize("end", ["rollback", "failing hook", "close of the client"])
+def test_a_lock_that_covers_hooks_always_ends(client: fencelock.Client, url: str, end: str) -> None:
+    def hook() -> None:
+        taken.append(is_taken(client))
+        if end == "failing hook":
+            raise KeyError
+
+    taken: list[bool] = []
+    with fencelock.connect(url) as own:
+        with contextlib.suppress(KeyError), transaction.atomic():
+            with own.lock("a"), transaction.atomic():
+                transaction.on_commit(hook)
+            transaction.set_rollback(end == "rollback")
+            if end == "close of the client":
+                own.close()
+        assert (taken, is_taken(client)) == ([] if end == "rollback" else [True], False)
+
+
+def test_a_job_whose_hook_is_rolled_back_runs_again(client: fencelock.Client) -> None:
+    roll_back(lambda: client.once("a", "1", lambda: transaction.on_commit(read)))
+    assert client.once("a", "1", read)
 
 
 @pytest.mark.parametrize("rolled_back", [None, "default", "other"])
@@ -356,7 +440,7 @@ def test_a_job_is_done_once_each_database_has_committed(
     client: fencelock.Client, rolled_back: str | None
 ) -> None:
     with transaction.atomic("other"), transaction.atomic():
-        assert client.once("a", "1", pay)
+        assert client.once("a", "1", lambda: (pay(), read("other")))
         if rolled_back:
             transaction.set_rollback(True, rolled_back)
     assert client.once("a", "1", pay) == bool(rolled_back)
@@ -452,14 +536,10 @@ def test_a_transaction_keeps_no_drop_in(client: fencelock.Client, tmp_path: Path
 
 
 def test_only_a_lock_for_rows_gets_the_default_timeout(client: fencelock.Client) -> None:
-    def default(lock: fencelock.Lock) -> float | None:
-        with _kept.waiting(_kept.find_open(), lock, None) as limit:
-            return limit
-
+    default = _kept.default_timeout
     plain, short = client.lock("a"), client.lock("b", until_commit=False)
-    with transaction.atomic():
-        assert default(plain) == default(client.lock_all([short, plain])._first) == 20
-        assert default(short) is default(client.election("a")._lock) is None
+    assert default(plain) == default(client.lock_all([short, plain])._first) == 20
+    assert default(short) is default(client.election("a")._lock) is None
 
 
 def test_a_failed_set_gives_its_kept_lease_back(client: fencelock.Client) -> None:
@@ -478,6 +558,7 @@ def test_a_failed_set_gives_its_kept_lease_back(client: fencelock.Client) -> Non
 
 def test_the_end_of_a_released_set_leaves_a_later_acquire_alone(client: fencelock.Client) -> None:
     with transaction.atomic(), client.lock_all(["a", "b"]) as leases:
+        pay()
         leases.release()
         lease = client.lock("a").acquire()
         with pytest.raises(fencelock.NotHeldError):
@@ -533,7 +614,8 @@ from fencelock._transactions import _abandoned
 
 def request():
     transaction.atomic().__enter__()
-    client.lock("a", ttl=600).acquire().release()
+    with client.lock("a", ttl=600):
+        connection.cursor().execute("SELECT 1")
 
 warnings.simplefilter("ignore", ResourceWarning)
 _abandoned.LOOK_INTERVAL = 0.05
@@ -546,10 +628,11 @@ client.lock("a").acquire(HANG_LIMIT / 2).release()
 
 FORKED = """
 with transaction.atomic():
-    client.lock("a").acquire().release()
+    read = lambda: connection.cursor().execute("SELECT 1")
+    client.locked("a")(read)()
     if (child := os.fork()) == 0:
-        client.lock("b").acquire().release()
-        runs = [client.once("job", "1", lambda: None) for _ in range(2)]
+        client.locked("b")(read)()
+        runs = [client.once("job", "1", read) for _ in range(2)]
         is_marked = bool(client.list("*:done"))
         print([one.name for one in client.list()], runs, is_marked, flush=True)
         os._exit(0)
@@ -572,7 +655,7 @@ import warnings
 warnings.simplefilter("ignore", ResourceWarning)
 transaction.atomic().__enter__()
 with client, client.lock("a", ttl=600):
-    pass
+    connection.cursor().execute("SELECT 1")
 """
     assert program(DJANGO + code).end() == (0, "")
     assert not is_taken(client)

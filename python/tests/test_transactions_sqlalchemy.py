@@ -14,10 +14,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Annotated, Any
 
+import anyio.to_thread
 import pytest
 from fastapi import Depends, FastAPI
 from fastapi.concurrency import run_in_threadpool
-from sqlalchemy import Engine, create_engine, event, exc, select, text
+from sqlalchemy import Engine, NullPool, create_engine, event, exc, select, text
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sessionmaker
 
 import fencelock
@@ -56,9 +57,10 @@ def is_taken(client: fencelock.Client) -> bool:
     return bool(client.inspect("a").holders)
 
 
-def is_kept(client: fencelock.Client) -> bool:
-    """Acquires and releases the lock, and returns whether it is still taken."""
-    client.lock("a", ttl=600).acquire(0).release()
+def is_kept(client: fencelock.Client, work: Callable[[], object] = lambda: None) -> bool:
+    """Does some work under the lock, and returns whether the lock is still taken."""
+    with client.lock("a", ttl=600).acquire(0):
+        work()
     return is_taken(client)
 
 
@@ -84,7 +86,51 @@ WORK: dict[str, tuple[Callable[[Session], object], bool]] = {
     "deleted object": (lambda session: session.delete(session.get(Account, 1)), True),
     "textual write": (lambda session: session.execute(UPDATE), True),
     "driver's write": (lambda session: session.connection().exec_driver_sql(UPDATE.text), True),
+    "raw cursor": (lambda session: raw_cursor(session).execute(UPDATE.text), True),
 }
+
+
+def raw_cursor(session: Session) -> Any:
+    return session.connection().connection.cursor()
+
+
+@pytest.mark.parametrize("use", ["none", "query", "connection", "earlier cursor"])
+def test_a_session_that_has_written_keeps_only_the_locks_that_it_is_used_under(
+    client: fencelock.Client, engine: Engine, use: str
+) -> None:
+    with Session(engine) as session:
+        session.execute(UPDATE)
+        cursor: Any = raw_cursor(session) if use == "earlier cursor" else None
+        uses: dict[str, Callable[[], object]] = {
+            "none": lambda: None,
+            "query": lambda: session.scalars(select(Account)).all(),
+            "connection": session.connection,
+            "earlier cursor": lambda: cursor.execute(UPDATE.text),
+        }
+        assert is_kept(client, uses[use]) == (use != "none")
+
+
+def test_a_listener_that_reads_the_connections_info_is_no_write(
+    client: fencelock.Client, engine: Engine
+) -> None:
+    event.listen(engine, "before_cursor_execute", lambda connection, *_details: connection.info)
+    with Session(engine) as session:
+        assert not is_kept(client, lambda: session.get(Account, 1))
+
+
+def test_a_function_commits_its_own_session_beside_its_callers(
+    client: fencelock.Client, engine: Engine
+) -> None:
+    def work() -> None:
+        with Session(engine) as own, own.begin():
+            deposit(own)
+
+    with Session(engine) as session:
+        session.add(Account())
+        for tick in "12":
+            assert not is_kept(client, work)
+            assert client.once("job", tick, work)
+    assert (balance(engine), client.once("job", "1", work)) == (4, False)
 
 
 @pytest.mark.parametrize("end", ["commit", "rollback", "close", "invalidate"])
@@ -94,8 +140,7 @@ def test_a_session_counts_after_a_change(
 ) -> None:
     do, counts = WORK[work]
     with Session(engine) as session:
-        do(session)
-        assert is_kept(client) == counts
+        assert is_kept(client, lambda: do(session)) == counts
         getattr(session, end)()
         assert not is_taken(client)
         assert not is_kept(client)
@@ -122,12 +167,30 @@ def test_a_statement_may_write(sql: str) -> None:
     assert is_write(sql)
 
 
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"isolation_level": "AUTOCOMMIT"},
+        {"connect_args": {"isolation_level": None}},
+        {"connect_args": {"autocommit": True}},
+    ],
+    ids=str,
+)
 def test_a_connection_in_autocommit_mode_keeps_no_lock(
+    client: fencelock.Client, engine: Engine, options: dict[str, Any]
+) -> None:
+    with create_engine(engine.url, poolclass=NullPool, **options).connect() as connection:
+        assert not is_kept(client, lambda: connection.execute(UPDATE))
+        assert balance(engine) == 1
+
+
+def test_a_begin_in_the_drivers_autocommit_mode_counts(
     client: fencelock.Client, engine: Engine
 ) -> None:
-    with engine.connect().execution_options(isolation_level="AUTOCOMMIT") as connection:
-        connection.execute(UPDATE)
-        assert not is_kept(client)
+    own = create_engine(engine.url, poolclass=NullPool, connect_args={"isolation_level": None})
+    event.listen(own, "begin", lambda connection: connection.exec_driver_sql("BEGIN"))
+    with Session(own) as session:
+        assert is_kept(client, lambda: session.execute(UPDATE))
 
 
 def test_a_broken_connection_does_not_hide_a_loss(client: fencelock.Client, engine: Engine) -> None:
@@ -142,8 +205,7 @@ def test_a_broken_connection_does_not_hide_a_loss(client: fencelock.Client, engi
 
 def test_a_failed_flush_frees_the_lock(client: fencelock.Client, engine: Engine) -> None:
     with Session(engine) as session:
-        session.add(Account(id=1))
-        assert is_kept(client)
+        assert is_kept(client, lambda: session.add(Account(id=1)))
         with pytest.raises(exc.IntegrityError):
             session.commit()
         assert not is_taken(client)
@@ -168,12 +230,10 @@ def test_the_transaction_of_a_test_does_not_count(client: fencelock.Client, engi
     with engine.connect().execution_options(fencelock_test_transaction=True) as connection:
         connection.begin()
         with Session(connection, join_transaction_mode="create_savepoint") as session:
-            session.execute(UPDATE)
-            assert is_kept(client)
+            assert is_kept(client, lambda: session.execute(UPDATE))
             session.commit()
             assert not is_kept(client)
-            session.execute(UPDATE)
-            assert is_kept(client)
+            assert is_kept(client, lambda: session.execute(UPDATE))
             client.force_release("a")
             with pytest.raises(fencelock.LockLostError):
                 session.commit()
@@ -201,7 +261,7 @@ def test_a_thread_of_a_pool_leaves_a_transaction_with_its_request(
         return pool.submit(contextvars.copy_context().run, step, *args).result()
 
     with ThreadPoolExecutor(1) as pool, Session(engine) as session:
-        assert serve(lambda: (session.execute(UPDATE), is_kept(client)))[1]
+        assert serve(is_kept, client, lambda: session.execute(UPDATE))
         assert serve(client.lock("a").try_acquire) is None
         session.commit()
         assert not is_taken(client)
@@ -529,7 +589,7 @@ def test_a_second_session_does_not_share_a_kept_lock(
     assert (balance(engine), is_taken(client)) == (1, False)
 
 
-def test_a_lent_lease_allows_reads_other_databases_and_other_callers(
+def test_a_lent_lease_refuses_reads_but_allows_other_databases_and_other_callers(
     client: fencelock.Client, engine: Engine
 ) -> None:
     def write(bind: Engine, sql: str) -> None:
@@ -542,7 +602,8 @@ def test_a_lent_lease_allows_reads_other_databases_and_other_callers(
             session.add(Account())
         earlier = contextvars.copy_context()
         with client.lock("a"):
-            assert balance(engine) == 0
+            with pytest.raises(fencelock.WouldDeadlockError, match="use one session"):
+                balance(engine)
             write(other, "CREATE TABLE log (id)")
             pool.submit(earlier.run, write, engine, UPDATE.text).result()
         write(engine, UPDATE.text)
@@ -556,9 +617,93 @@ def test_a_lent_lease_allows_reads_other_databases_and_other_callers(
 def test_a_wait_for_a_kept_lock_advises_a_commit(client: fencelock.Client, engine: Engine) -> None:
     with Session(engine) as session:
         request = contextvars.copy_context()
-        assert request.run(lambda: (session.execute(UPDATE), is_kept(client)))[1]
+        assert request.run(is_kept, client, lambda: session.execute(UPDATE))
         with pytest.raises(fencelock.AcquireTimeoutError, match="commit that transaction before"):
             client.lock("a").acquire(0.05)
+
+
+@pytest.mark.parametrize("creator", ["another thread", "the thread"])
+def test_a_commit_fails_after_a_plain_thread_has_worked_under_a_lock_that_is_free(
+    client: fencelock.Client, engine: Engine, creator: str
+) -> None:
+    def work() -> None:
+        if not sessions:
+            sessions.append(Session(engine))
+        deposit(sessions[0])
+
+    sessions: list[Session] = []
+    if creator == "another thread":
+        in_thread(lambda: sessions.append(Session(engine)))
+    assert not is_kept(client, lambda: in_thread(work))
+    with sessions[0] as session:
+        with pytest.raises(fencelock.WouldDeadlockError, match=r"'a'.*already free"):
+            session.commit()
+        session.rollback()
+        # Work after the release has nothing to do with the lock.
+        in_thread(work)
+        session.commit()
+    assert balance(engine) == 1
+
+
+@pytest.mark.parametrize("pool", ["anyio", "asyncio"])
+def test_waiters_that_fill_a_pool_do_not_stop_the_commit(
+    client: fencelock.Client, engine: Engine, pool: str
+) -> None:
+    run: Any = run_in_threadpool if pool == "anyio" else asyncio.to_thread
+
+    def pay(session: Session) -> None:
+        with client.lock("a").acquire(HANG_LIMIT / 4):
+            deposit(session)
+
+    async def request() -> None:
+        with Session(engine) as session:
+            await run(pay, session)
+            await run(session.commit)
+
+    async def main() -> None:
+        anyio.to_thread.current_default_thread_limiter().total_tokens = 2
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(2, "asyncio"))
+        await asyncio.gather(*(request() for _ in range(5)))
+
+    asyncio.run(main())
+    assert balance(engine) == 5
+
+
+@pytest.mark.parametrize("end", ["exception", "finally", "inside except"])
+def test_the_engine_learns_of_a_failed_block_and_of_later_statements(
+    client: fencelock.Client, engine: Engine, end: str
+) -> None:
+    """The engine's own tests cover the 30 s after which it stops the renewal."""
+
+    def fail() -> None:
+        deposit(session)
+        raise KeyError
+
+    def work() -> None:
+        if end == "exception":
+            is_kept(client, fail)
+        lease = client.lock("a").acquire() if end == "finally" else None
+        try:
+            fail()
+        finally:
+            lease.release() if lease else is_kept(client, lambda: deposit(session))
+
+    def note_call(_frame: object, event: str, function: Any) -> None:
+        if event == "c_call" and isinstance(function.__self__, fencelock._native.Transaction):
+            calls.append(function.__name__)
+
+    calls: list[str] = []
+    with Session(engine) as session:
+        sys.setprofile(note_call)
+        try:
+            with contextlib.suppress(KeyError):
+                work()
+            session.execute(UPDATE)
+        finally:
+            sys.setprofile(None)
+        assert is_taken(client)
+    expected = [] if end == "inside except" else ["note_failure", "note_busy", "note_idle"]
+    assert calls[:1] + calls[-2:] == expected
 
 
 WRITE = """
@@ -570,7 +715,9 @@ session.execute(sqlalchemy.text("CREATE TABLE log (id)"))
 LOCK = """
 import fencelock
 client = fencelock.connect()
-client.lock("a").acquire().release()
+client.lock("unused").acquire().release()
+with client.lock("a"):
+    session.execute(sqlalchemy.text("SELECT 1"))
 print(len(client.list()), type(sqlalchemy.__loader__).__name__)
 session.commit()
 print(len(client.list()))
@@ -579,7 +726,12 @@ engine.dispose()
 
 
 @pytest.mark.parametrize(
-    "imports", ["import fencelock", "import sqlalchemy, fencelock", "import sqlalchemy.orm"]
+    "imports",
+    [
+        "from fencelock import connect",
+        "import sqlalchemy; from fencelock import connect",
+        "import sqlalchemy.orm",
+    ],
 )
 def test_a_write_before_the_first_lock_counts(
     program: Callable[[str], Program], imports: str
@@ -594,7 +746,10 @@ def test_a_step_in_anyios_pool_counts_for_its_task(
     program: Callable[[str], Program], first: str
 ) -> None:
     code = f"""
-import {first}, asyncio, fastapi, fencelock, sqlalchemy
+import {first}
+if "fencelock" in dir():
+    fencelock.connect
+import asyncio, fastapi, fencelock, sqlalchemy
 from fastapi.concurrency import run_in_threadpool
 async def main():
     lease = await run_in_threadpool(client.lock("a").acquire)
@@ -615,6 +770,95 @@ def test_a_program_without_a_framework_imports_none(program: Callable[[str], Pro
     code = """
 import fencelock, sys
 with fencelock.connect() as client, client.lock("a"):
-    print({"django", "sqlalchemy"} & sys.modules.keys(), fencelock._transactions._kept.finders)
+    print({"django", "sqlalchemy"} & sys.modules.keys(), fencelock._transactions._kept.is_enabled)
 """
-    assert program(code).end() == (0, "set() []\n")
+    assert program(code).end() == (0, "set() False\n")
+
+
+DROP_INS = """
+import celery, fencelock.celery._queued, fencelock.redis, fencelock._spans
+from fencelock import LockLostError
+from fencelock.filelock import AsyncFileLock, FileLock
+
+def job():
+    pass
+
+celery.Celery().task(base=fencelock.celery._queued.QueuedTask)(job).name
+"""
+REPORT = """
+import sys
+print(any("fencelock" in type(finder).__module__ for finder in sys.meta_path))
+"""
+
+
+@pytest.mark.parametrize(
+    ("before", "use"),
+    [
+        ("import fencelock", "fencelock.DistributedLock"),
+        ("import fencelock.aio", "from fencelock.aio import connect"),
+        (DROP_INS, "celery.Celery().task(base=fencelock.celery.LockedTask, name='a')(job).name"),
+    ],
+    ids=["name", "aio", "drop-ins"],
+)
+def test_only_the_own_api_attaches_the_hooks(
+    program: Callable[[str], Program], before: str, use: str
+) -> None:
+    assert program(before + REPORT + use + REPORT).end() == (0, "False\nTrue\n")
+
+
+BUSY_THREAD = """
+import threading, sqlalchemy.orm
+from sqlalchemy import event, text
+
+engine = sqlalchemy.create_engine("sqlite://")
+is_inside, has_attached = threading.Event(), threading.Event()
+
+@event.listens_for(sqlalchemy.Engine, "before_cursor_execute")
+def pause(*_details):
+    is_inside.set()
+    has_attached.wait()
+
+def work():
+    with sqlalchemy.orm.Session(engine) as session:
+        session.execute(text("CREATE TABLE log (id)"))
+        with client.lock("used"):
+            session.connection()
+        print([one.name for one in client.list()])
+        session.commit()
+    engine.dispose()
+
+thread = threading.Thread(target=work)
+thread.start()
+is_inside.wait()
+import fencelock
+client = fencelock.connect()
+client.lock("unused").acquire().release()
+has_attached.set()
+thread.join()
+print(client.list())
+"""
+
+
+def test_the_hooks_attach_while_another_thread_runs_a_listener(
+    program: Callable[[str], Program],
+) -> None:
+    assert program(BUSY_THREAD).end() == (0, "['used']\n[]\n")
+
+
+def test_a_session_from_before_the_hooks_keeps_the_lock_that_a_new_thread_uses_it_under(
+    program: Callable[[str], Program],
+) -> None:
+    code = """
+import fencelock, threading, sqlalchemy.orm
+engine = sqlalchemy.create_engine(
+    "sqlite://", poolclass=sqlalchemy.NullPool, connect_args={"check_same_thread": False}
+)
+with sqlalchemy.orm.Session(engine) as session, fencelock.connect() as client:
+    with client.lock("a"):
+        create = sqlalchemy.text("CREATE TABLE log (id)")
+        (thread := threading.Thread(target=session.execute, args=[create])).start()
+        thread.join()
+    print(len(client.list()))
+    session.commit()
+"""
+    assert program(code).end() == (0, "1\n")

@@ -327,12 +327,12 @@ def test_a_change_by_a_borrower_commits_unless_it_has_read_elsewhere(
 
         await asyncio.gather(pay_async(locks, session))
         account = session.get_one(Account, 1, populate_existing=True)
-        await asyncio.gather(work())
         if source == "the object":
+            await asyncio.gather(work())
             session.commit()
         else:
-            with pytest.raises(fencelock.WouldDeadlockError, match="has read in another one"):
-                session.commit()
+            with pytest.raises(fencelock.WouldDeadlockError, match="use one session"):
+                await asyncio.gather(work())
 
     run(url, engine, main)
     assert balance(engine) == (2 if source == "the object" else 0)

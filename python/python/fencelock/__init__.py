@@ -49,13 +49,10 @@ finally:
     sys.set_lazy_imports(_lazy_imports)
 
 from fencelock import _frameworks
+from fencelock._api import _own_api
 from fencelock._arguments._options import Duration
-from fencelock._distributed import DistributedLock
-from fencelock._fenced import Fenced, fenced
-from fencelock._fenced_file import FencedFile
-from fencelock._locked import current_lease
+from fencelock._inspection import Holder, Inspection
 from fencelock._native import __version__
-from fencelock.client import Client, Holder, Inspection, connect
 from fencelock.errors import (
     AcquireCancelledError,
     AcquireTimeoutError,
@@ -72,9 +69,6 @@ from fencelock.errors import (
     UnsupportedError,
     WouldDeadlockError,
 )
-from fencelock.lease import Lease
-from fencelock.lock import Lock
-from fencelock.recipes import Election, Leases, Locks
 
 __all__ = [
     "AcquireCancelledError",
@@ -115,13 +109,41 @@ if TYPE_CHECKING:
     from fencelock import otel as otel
     from fencelock import redis as redis
     from fencelock import valkey as valkey
+    from fencelock._distributed import DistributedLock
+    from fencelock._fenced import Fenced, fenced
+    from fencelock._fenced_file import FencedFile
+    from fencelock._locked import current_lease
+    from fencelock.client import Client, connect
+    from fencelock.lease import Lease
+    from fencelock.lock import Lock
+    from fencelock.recipes import Election, Leases, Locks
 else:
+    _OWN_API = {
+        "Client": ".client",
+        "DistributedLock": "._distributed",
+        "Election": ".recipes",
+        "Fenced": "._fenced",
+        "FencedFile": "._fenced_file",
+        "Lease": ".lease",
+        "Leases": ".recipes",
+        "Lock": ".lock",
+        "Locks": ".recipes",
+        "connect": ".client",
+        "current_lease": "._locked",
+        "fenced": "._fenced",
+    }
+    """The module of each name whose first use attaches the hooks, which drop-ins don't need."""
 
     def __getattr__(name: str) -> object:
-        """Imports the optional submodules, and the libraries that they need, at their first use."""
+        """Imports a name of the own API, or an optional submodule, at its first use."""
+        if name in _OWN_API:
+            return _own_api.look_up(globals(), _OWN_API[name], name)
         if name not in ("aio", "measurements", "otel", "redis", "valkey"):
             raise AttributeError(f"module 'fencelock' has no attribute {name!r}")
         return importlib.import_module(f"fencelock.{name}")
 
+    def __dir__() -> list[str]:
+        return sorted({*globals(), *__all__})
 
-_frameworks.attach()
+
+_own_api.attach_hooks = _frameworks.attach

@@ -27,8 +27,9 @@ from fencelock._scopes._tracking import (
     is_in_event_loop,
     this_thread,
 )
-from fencelock._transactions import _kept
-from fencelock.errors import WouldDeadlockError
+from fencelock._transactions import _callers, _holds, _kept
+from fencelock._transactions._transaction import Transaction, keepers
+from fencelock.errors import AcquireTimeoutError, WouldDeadlockError
 
 if TYPE_CHECKING:
     from fencelock._api._base import LockBase
@@ -39,12 +40,20 @@ if TYPE_CHECKING:
 def is_needed(lock: LockBase[Any], limit: float | None) -> object:
     """Returns a true value if an acquire with this timeout may need more than the engine's call."""
     return (
-        # Django or SQLAlchemy is imported, so a transaction may keep the lock.
-        _kept.finders
+        # The caller may be in a transaction, or one may lend it the lock, to a task also later.
+        (
+            _kept.is_enabled
+            and (
+                _callers.entered.get()
+                or (keepers and lock._key in keepers)
+                or (lock._client._is_async and _holds.follows_children)
+            )
+        )
         # With `linger`, the client may still have the lock after its last holder's release.
         or lock._options.linger is not None
         # gevent or eventlet may run the caller, whose thread must then not block.
-        or "greenlet" in sys.modules
+        or "gevent.hub" in sys.modules
+        or "eventlet.hubs" in sys.modules
         # A streaming response of the caller may hold the lock.
         or _streams.returned.get()
         # A lazy `connect` has not yet checked the Redis client that it was given.
@@ -81,13 +90,18 @@ def take(lock: Lock, limit: float | None, caller_id: CallerId | None) -> Lease:
         lock._client._unchecked.run(lock._client)
     if _streams.returned.get():
         _streams.make_way(lock)
-    if not _kept.finders:
+    if not _kept.is_enabled:
         return _take_new(lock, limit, caller_id)
     transactions = _kept.find_open()
     if (lease := _take_kept(lock, transactions, caller_id)) is not None:
         return lease
-    with _kept.waiting(transactions, lock, limit) as limit_inside:
-        return _take_new(lock, limit_inside, caller_id)
+    if limit is None and transactions:
+        limit = _kept.default_timeout(lock)
+    try:
+        return _take_new(lock, limit, caller_id)
+    except AcquireTimeoutError as error:
+        _kept.add_advice(error, transactions, lock)
+        raise
 
 
 def _take_new(lock: Lock, limit: float | None, caller_id: CallerId | None) -> Lease:
@@ -99,7 +113,7 @@ def _take_new(lock: Lock, limit: float | None, caller_id: CallerId | None) -> Le
         _events.start()
     key, thread = lock._key, this_thread.leases
     may_wait_for_itself = limit != 0 and thread.by_lock.get(key) and thread.has_held(key)
-    has_greenlets = "greenlet" in sys.modules
+    has_greenlets = "gevent.hub" in sys.modules or "eventlet.hubs" in sys.modules
     hub = _greenlets.current_hub() if has_greenlets else None
     may_block_holder = may_wait_for_itself and hub is None and "asyncio" in sys.modules
     if may_wait_for_itself:
@@ -145,7 +159,7 @@ def try_take(lock: Lock, within: float | None, caller_id: CallerId | None) -> Le
         lock._client._unchecked.run(lock._client)
     if _streams.returned.get():
         _streams.make_way(lock)
-    if _kept.finders and (lease := _take_kept(lock, _kept.find_open(), caller_id)):
+    if _kept.is_enabled and (lease := _take_kept(lock, _kept.find_open(), caller_id)):
         return lease
     hub = _greenlets.current_hub()
     if hub is None:
@@ -156,7 +170,7 @@ def try_take(lock: Lock, within: float | None, caller_id: CallerId | None) -> Le
 
 
 def _take_kept(
-    lock: Lock, transactions: list[_kept.Transaction], caller_id: CallerId | None
+    lock: Lock, transactions: list[Transaction], caller_id: CallerId | None
 ) -> Lease | None:
     """Returns the lease that one of the transactions keeps for this lock, if there is one."""
     lease = _kept.lend(transactions, lock)

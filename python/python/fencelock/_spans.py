@@ -10,8 +10,8 @@ from typing import Any
 
 from opentelemetry.trace import Span, SpanKind, StatusCode, Tracer
 
-from fencelock import aio
 from fencelock._api._base import LeaseBase, LockBase
+from fencelock.aio.lock import Lock as AsyncLock
 from fencelock.errors import AcquireCancelledError, AcquireTimeoutError, FencelockError
 from fencelock.lock import Lock
 
@@ -26,10 +26,10 @@ def trace(tracer: Tracer) -> None:
     wrappers: dict[tuple[type, str], object] = {
         (Lock, "_take"): _wrap_sync(tracer, Lock._take),
         (Lock, "_try_take"): _wrap_sync(tracer, Lock._try_take),
-        (aio.Lock, "_acquire"): _wrap_async(tracer, aio.Lock._acquire),
-        (aio.Lock, "try_acquire"): _wrap_async(tracer, aio.Lock.try_acquire),
+        (AsyncLock, "_acquire"): _wrap_async(tracer, AsyncLock._acquire),
+        (AsyncLock, "try_acquire"): _wrap_async(tracer, AsyncLock.try_acquire),
         # Disable the fast path of `async with`, which would bypass `_acquire`.
-        (aio.Lock, "_take_fast"): lambda _lock, _caller_id: None,
+        (AsyncLock, "_take_fast"): lambda _lock, _caller_id: None,
     }
     for (kind, name), wrapper in wrappers.items():
         _originals.setdefault((kind, name), vars(kind)[name])

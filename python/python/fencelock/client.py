@@ -7,7 +7,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Never, overload
 
 from fencelock import _native
-from fencelock._api import _servers
+from fencelock._api import _own_api, _servers
 from fencelock._api._base import ClientBase
 from fencelock._arguments import _hints
 from fencelock._arguments._options import (
@@ -129,6 +129,8 @@ def connect(
         that work. Until that work has started, fencelock gets the credentials from a shallow copy
         of your provider, not from the original object.
     """
+    # The program may have imported this function from its module.
+    _own_api.attach_hooks()
     tls = tls_parts(
         tls_ca, tls_cert, tls_key, tls_server_name, tls_min_version, danger_accept_invalid_certs
     )

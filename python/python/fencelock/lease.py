@@ -77,8 +77,8 @@ class Lease(LeaseBase):
     def release(self) -> None:
         """Releases the lock. The first waiter gets it at once.
 
-        Inside a transaction of Django or SQLAlchemy, the lease stays held until that ends, unless
-        the lock has `until_commit=False`.
+        If a transaction of Django or SQLAlchemy was used under the lock, the lease stays held until
+        that ends, unless the lock has `until_commit=False`.
 
         Raises:
             LockLostError: The lease was lost before.
@@ -86,13 +86,13 @@ class Lease(LeaseBase):
             UnavailableError: The server did not confirm the release. It is retried in the
                 background until the lease ends.
         """
-        if _kept.finders and _kept.keep(self):
+        if _kept.is_enabled and _kept.keep(self):
             return
         try:
             if self._lock._options.linger is not None and self._native.hand_on():
                 return
-            hub = _greenlets.current_hub() if "greenlet" in sys.modules else None
-            if hub is not None:
+            has_hub = "gevent.hub" in sys.modules or "eventlet.hubs" in sys.modules
+            if has_hub and (hub := _greenlets.current_hub()) is not None:
                 hub.run(self._native.begin_release)
             elif warnings := self._native.release():
                 _events.log_now(warnings)
@@ -133,7 +133,7 @@ class Lease(LeaseBase):
             self._is_streamed = False
             return
         if not self._lock._options.confirm_release:
-            if _kept.finders and _kept.keep(self):
+            if _kept.is_enabled and _kept.keep(self):
                 return
             hub = _greenlets.current_hub() if "greenlet" in sys.modules else None
             if self._native.leave_at_once(None if hub is None else hub.native):

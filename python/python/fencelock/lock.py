@@ -23,6 +23,7 @@ from fencelock._scopes._tracking import (
     this_thread,
 )
 from fencelock._scopes._work import current_work
+from fencelock._transactions import _holds, _kept
 from fencelock.errors import LockLostError
 from fencelock.lease import Lease, exit_scope
 
@@ -166,6 +167,8 @@ class Lock(LockBase[Lease]):
 
     def _wrap_lease(self, native: _native.Lease, caller_id: CallerId | None) -> Lease:
         lease = Lease(native, self)
+        if _kept.is_enabled:
+            lease._hold = _holds.Hold(caller_id)
         if caller_id is not None:
             begin_scope(lease, caller_id)
         if self._on_lost is not None:

@@ -40,7 +40,7 @@ from fencelock.errors import LossReason
 
 if TYPE_CHECKING:
     from fencelock._redis._connecting import LazyCheck
-    from fencelock._transactions._kept import PendingJob
+    from fencelock._transactions._transaction import PendingJob
 
 type OnLost[LeaseT: LeaseBase] = Callable[[LeaseT], object]
 
@@ -326,8 +326,6 @@ class LockBase[LeaseT: LeaseBase](metaclass=_hints.HintedMeta):
         else:
             lease = self._wrap_lease(kept._native, None)
             lease._was_kept, lease._job, lease._owners = True, kept._job, kept._owners
-        if _holds.is_enabled:
-            lease._hold = _holds.Hold(self._name, lease._owners)
         return lease
 
     def _allows_many_holders(self) -> bool:
@@ -381,6 +379,7 @@ class LeaseBase(metaclass=_hints.HintedMeta):
         "__dict__",
         "__weakref__",
         "_callbacks",
+        "_hold",
         "_lock",
         "_native",
         "_task_thread",
@@ -396,10 +395,8 @@ class LeaseBase(metaclass=_hints.HintedMeta):
     """Whether a streaming response releases the lease, instead of the scope that is ending."""
     _job: PendingJob | None = None
     """The last job of `once` or `every` that has finished under this lease."""
-    _hold: _holds.Hold | None = None
-    """With SQLAlchemy, tracks the transactions used since the last acquire; None once released."""
     _owners: _holds.Owners = frozenset()
-    """With SQLAlchemy, the transactions that have worked under this kept lease and may reuse it."""
+    """The transactions that keep this lease, and may reuse it."""
 
     def __init__(self, native: _native.Lease, lock: LockBase[Any]) -> None:
         """Not for direct use: call `Lock.acquire`."""
@@ -411,8 +408,8 @@ class LeaseBase(metaclass=_hints.HintedMeta):
         self._task_thread: ThreadLeases | None = None
         self._thread = this_thread.leases
         self._thread.add(self)
-        if _holds.is_enabled:
-            self._hold = _holds.Hold(lock._name)
+        # Finds the database transactions that were used since the last acquire.
+        self._hold = _holds.UNSEEN
 
     def _is_held_indefinitely(self) -> bool:
         """Whether the lease is held and won't expire: it is renewed, without `max_hold`."""

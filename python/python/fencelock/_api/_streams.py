@@ -210,8 +210,8 @@ def _has_work_left(content: object) -> bool:
 def _take_over(lease: LeaseBase, current: ContextVar[Any] | None) -> _Stream:
     # The lease must outlast both the caller's database transaction and the stream. So the
     # transaction keeps it, and lends it back for the stream. Whichever ends last releases it.
-    if _kept.finders and (transactions := _kept.find_open()) and _kept.keep(lease, transactions):
-        _kept.lend(transactions, lease._lock)
+    if _kept.is_enabled:
+        _kept.keep_for_stream(lease)
     end_scope(lease)
     stream = _Stream(lease, current)
     lease._is_streamed = True

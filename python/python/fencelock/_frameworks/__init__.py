@@ -1,7 +1,8 @@
-"""Attaches the hooks of Django and SQLAlchemy as soon as the program has imported them.
+"""Attaches the hooks of Django and SQLAlchemy once the program looks up a name of our own API.
 
-The hooks report transactions to `_transactions`, which imports no framework. Attaching them at the
-first acquire would be too late: they would miss what an open transaction has already written.
+A framework that is imported later gets its hooks at that import. A program that uses only drop-ins
+gets none. The hooks report transactions to `_transactions`, which imports no framework. Attaching
+them at the first acquire would be too late: they would miss who has created a session.
 """
 
 from __future__ import annotations
@@ -40,10 +41,14 @@ _WATCHED: Final = frozenset[str]().union(*_HOOKS.values())
 
 _imported: set[str] = set()
 
+_is_attached = False
+
 
 def _install_hooks(framework: str) -> None:
-    _imported.add(framework)
     try:
+        # This waits for another thread that is still importing the framework.
+        importlib.import_module(framework)
+        _imported.add(framework)
         for hooks, needed in _HOOKS.items():
             if framework in needed and needed <= _imported:
                 importlib.import_module(f"fencelock._frameworks.{hooks}")
@@ -82,6 +87,8 @@ class _ImportWatcher:
         if name not in _WATCHED:
             return None
         for finder in sys.meta_path[sys.meta_path.index(self) + 1 :]:
+            if finder is self:  # Two threads have attached at once.
+                continue
             if hasattr(finder, "find_spec") and (spec := finder.find_spec(name, path, target)):
                 if hasattr(spec.loader, "exec_module"):
                     spec.loader = _HookingLoader(spec.loader)  # type: ignore[assignment]
@@ -89,9 +96,21 @@ class _ImportWatcher:
         return None
 
 
+_watcher: Final = _ImportWatcher()
+
+
 def attach() -> None:
-    """Installs the hooks of the imported frameworks now, and of the others at their import."""
-    sys.meta_path.insert(0, _ImportWatcher())
+    """Installs the hooks of the imported frameworks now, and of the others at their import.
+
+    If several threads call this at once, each returns after all hooks are installed, as it waits
+    for the imports of their modules.
+    """
+    global _is_attached
+    if _is_attached:
+        return
+    if _watcher not in sys.meta_path:
+        sys.meta_path.insert(0, _watcher)
     for framework in sorted(_WATCHED):
         if sys.modules.get(framework) is not None:
             _install_hooks(framework)
+    _is_attached = True

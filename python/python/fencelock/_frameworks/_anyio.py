@@ -13,14 +13,14 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any, Final
 
-from anyio import to_thread
+from anyio import CapacityLimiter, to_thread
 
-from fencelock._transactions import _callers, _holds
+from fencelock._transactions import _callers, _holds, _kept
 
 _VARIABLES: Final[tuple[ContextVar[Any], ...]] = (
     _callers.latest,
     _holds.holders,
-    _callers.used_in_context,
+    _callers.entered,
 )
 """The context variables that are copied from the pool's thread back to the awaiting task."""
 
@@ -29,14 +29,19 @@ _original: Final[Any] = to_thread.run_sync
 
 @functools.wraps(_original)
 async def _run_sync(func: Callable[..., Any], *args: Any, **options: Any) -> Any:
-    task = _callers.identify_caller()
+    task = _callers.identify()
+    if options.get("limiter") is None and _kept.has_locks():
+        # Waiters for this task's locks may fill the pool, so it must not queue behind them.
+        if to_thread.current_default_thread_limiter().available_tokens < 1:
+            options["limiter"] = CapacityLimiter(1)
     values: dict[ContextVar[Any], object] = {}
 
     def step() -> Any:
-        _callers.act_for(task)
+        _callers.worker.task = task
         try:
             return func(*args)
         finally:
+            _callers.worker.task = None
             values.update({variable: variable.get() for variable in _VARIABLES})
 
     try:

@@ -1,109 +1,154 @@
 """Reports the transactions of Django. Importing this module installs the hooks.
 
-Django has no signals for transactions, so this module wraps methods of its connections.
+An `atomic` block counts unless it is read-only: after a read under a lock, the write may follow the
+release. With autocommit off, a transaction counts only after a write, as an idle connection would
+otherwise keep locks.
 """
 
 # Django comes without types.
 # mypy: disable-error-code="import-untyped"
 # ruff: noqa: ANN401
 
-import functools
-import threading
-from collections.abc import Callable
-from contextvars import ContextVar
-from typing import Any
-from weakref import ref
+from __future__ import annotations
 
-from django.conf import settings
-from django.db import connections
+import re
+import threading
+from contextvars import ContextVar
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorWrapper
+from django.db.transaction import Atomic
 
-from fencelock import _native
-from fencelock._frameworks._statements import has_failed, is_write
+from fencelock._frameworks._statements import is_aborted, is_read_only, is_write
+from fencelock._frameworks._wrapping import install
 from fencelock._scopes._commits import before_commit, note_transaction
 from fencelock._scopes._tracking import is_in_event_loop
-from fencelock._transactions._kept import PendingJob, Transaction, finders
+from fencelock._transactions import _callers, _kept
+from fencelock._transactions._holds import clock
+from fencelock._transactions._transaction import Transaction
 
-_ATTRIBUTE = "_fencelock_transaction"
+if TYPE_CHECKING:
+    from fencelock._process._leases import LockKey
+
+_RECORD: Final = "_fencelock_transaction"
 """The attribute of a connection that has its `_DjangoTransaction`."""
 
-_begun: ContextVar[tuple[ref[_DjangoTransaction], ...]] = ContextVar("fencelock.django", default=())
-"""The `atomic` blocks that the current context has begun.
+_COMMITTED: Final = "_fencelock_committed"
+"""The attribute of a connection that has its committed transaction until its hooks run, or None.
 
-`async_to_sync` and `sync_to_async` carry this variable between a coroutine and the thread that runs
-its queries.
+A connection lacks the attribute until this module has seen a transaction begin or end.
 """
 
+_ACCESS_MODE: Final = re.compile(r"\s*SET\s+TRANSACTION\b.*\bREAD\s+(?:(ONLY)|WRITE)", re.I)
 
-class _DjangoTransaction(Transaction):
-    """The outermost `atomic` block of a connection, or its work until a manual commit."""
+_last_begin: ContextVar[int] = ContextVar("fencelock.django", default=-1)
+"""The `clock` at which the current context has last entered an `atomic` block."""
+
+
+class _InThread(Transaction):
+    """A keeper of locks that belongs to the thread of its connection."""
+
+    def __init__(self, thread: int) -> None:
+        super().__init__()
+        self.thread = thread
+
+    def is_bound_to_caller(self) -> bool:
+        return self.thread == threading.get_ident() and not is_in_event_loop()
+
+    def join(self) -> None:
+        """Does nothing: a caller is inside from the `atomic` block's start, or from a statement."""
+
+
+class _Hooks(_InThread):
+    """Keeps one lock after the commit, for the `on_commit` hooks that were registered under it."""
+
+    registered_at = 0.0
+
+    def end_after(self, registered_at: float) -> None:
+        """Runs as a hook itself. If the lock was held several times, only the last one ends it."""
+        if registered_at == self.registered_at:
+            self.end(has_committed=True)
+
+
+class _DjangoTransaction(_InThread):
+    """The outermost `atomic` block of a connection, or its work until a manual commit.
+
+    Attributes:
+        last_hook: The `clock` at which the last `on_commit` hook was registered.
+        is_read_only: What a `SET TRANSACTION` has said; None if there was none.
+        hooks: The keepers of the locks that outlast the commit.
+    """
+
+    last_hook = -1
+    is_read_only: bool | None = None
 
     def __init__(self, connection: Any) -> None:
-        super().__init__()
+        super().__init__(threading.get_ident())
         self._connection = connection
-        self._generation = _native.fork_generation()
-        self.thread = threading.get_ident()
-        # The jobs that have run outside `atomic` with autocommit off, where Django's `on_commit`
-        # refuses to register a hook.
-        self._manual_jobs: list[PendingJob] = []
-        # All finished jobs, in order. Django drops `on_commit` hooks at the rollback of an `atomic`
-        # block, but not at a manual `savepoint_rollback`, so that one truncates this list.
-        self.jobs: list[PendingJob] = []
-        self.jobs_before_savepoint: dict[str, int] = {}
+        self.hooks: dict[LockKey, _Hooks] = {}
+        _callers.enter(self, self.thread)
 
-    def counts(self) -> bool:
-        """Whether this process may commit the transaction. A `TestCase`'s is never committed."""
-        blocks = self._connection.atomic_blocks
-        return (
-            not self.has_ended
-            and self._generation == _native.fork_generation()
-            and not any(getattr(block, "_from_testcase", False) for block in blocks)
-        )
+    def has_user(self, user: object) -> bool:
+        # asgiref runs a coroutine's queries in a thread, and carries the context there and back.
+        return user == threading.get_ident() or is_in_event_loop()
 
-    def add_job(self, job: PendingJob) -> None:
-        self.jobs.append(job)
-        if self._connection.in_atomic_block:
-            self._connection.on_commit(job)
-        else:
-            self._manual_jobs.append(job)
+    def find_counting(self) -> list[Transaction]:
+        connection = self._connection
+        # The transaction of a `TestCase` is never committed.
+        for block in connection.atomic_blocks:
+            if getattr(block, "_from_testcase", False):
+                return []
+        if self.has_write:
+            return [self]
+        if (can_only_read := self.is_read_only) is None:
+            can_only_read = is_read_only(vars(connection)["connection"])
+        return [self] if connection.in_atomic_block and not can_only_read else []
 
-    def pending_jobs(self) -> list[PendingJob]:
-        hooks = (entry[1] for entry in self._connection.run_on_commit)
-        registered = {*self._manual_jobs, *(hook for hook in hooks if type(hook) is PendingJob)}
-        return [job for job in self.jobs if job in registered]
+    def find_keepers(self, key: LockKey, began: float) -> list[Transaction]:
+        connection = self._connection
+        # Without this transaction, an `atomic` block under the lock would have run its hooks there.
+        has_hooks = self.last_hook > began and _last_begin.get() > began
+        if not (has_hooks and connection.in_atomic_block and connection.commit_on_exit):
+            return super().find_keepers(key, began)
+        if not self.find_counting():
+            return []
+        if (hooks := self.hooks.get(key)) is None:
+            hooks = self.hooks[key] = _Hooks(self.thread)
+        if hooks.registered_at < self.last_hook:
+            hooks.registered_at = self.last_hook
+            # `on_commit` would tie this entry to the savepoints, and can't run in an event loop.
+            end = partial(hooks.end_after, self.last_hook)
+            connection.run_on_commit.append((set(), end, False))
+        return [self, hooks]
+
+    def note_job(self, began: float) -> None:
+        # A rollback drops the job's hooks, so the job must then run again.
+        if self.last_hook > began:
+            self.note_use()
+
+    def end_hooks(self) -> None:
+        """Frees the locks that are still kept for hooks, which have failed or will never run."""
+        while self.hooks:
+            self.hooks.popitem()[1].end(has_committed=False)
 
 
-def _transaction_of(connection: Any) -> _DjangoTransaction:
-    transaction: _DjangoTransaction | None = vars(connection).get(_ATTRIBUTE)
+def _open_record(connection: Any) -> _DjangoTransaction:
+    transaction: _DjangoTransaction | None = vars(connection).get(_RECORD)
     if transaction is None:
-        transaction = vars(connection)[_ATTRIBUTE] = _DjangoTransaction(connection)
+        transaction = vars(connection)[_RECORD] = _DjangoTransaction(connection)
+        # With autocommit off, a transaction from before this module's import may have written.
+        is_older = _COMMITTED not in vars(connection)
+        transaction.has_write = is_older and not connection.in_atomic_block
     return transaction
-
-
-def _begun_in_context() -> list[_DjangoTransaction]:
-    return [one for weak in _begun.get() if (one := weak()) is not None and not one.has_ended]
-
-
-def _find_open() -> list[_DjangoTransaction]:
-    found = [
-        _transaction_of(connection)
-        for connection in (connections.all(initialized_only=True) if settings.configured else ())
-        if _ATTRIBUTE in vars(connection)
-        or (connection.in_atomic_block and not connection.closed_in_transaction)
-    ]
-    if (begun := _begun_in_context()) and is_in_event_loop():
-        # asgiref runs a coroutine's queries in the thread that has begun the transaction, which
-        # is never that of the event loop.
-        found += [one for one in begun if one.thread != threading.get_ident()]
-    return [one for one in found if one.counts()]
 
 
 def _check(connection: Any) -> None:
     try:
-        if (transaction := vars(connection).get(_ATTRIBUTE)) is not None:
+        if (transaction := vars(connection).get(_RECORD)) is not None:
             transaction.check()
-            transaction.has_failed = bool(has_failed(connection.connection))
+            transaction.is_aborted = bool(transaction.jobs and is_aborted(connection.connection))
         before_commit(connection)
     except BaseException:
         # `atomic` rolls back only after a `DatabaseError`.
@@ -113,15 +158,18 @@ def _check(connection: Any) -> None:
 
 def _end(connection: Any, *, has_committed: bool) -> None:
     note_transaction(connection, is_open=False)
-    if (transaction := vars(connection).pop(_ATTRIBUTE, None)) is None:
+    transaction = vars(connection).pop(_RECORD, None)
+    vars(connection)[_COMMITTED] = None
+    if transaction is None:
         return
-    try:
-        transaction.end(has_committed=has_committed)
-    finally:
-        # `end` has marked the jobs as done while their locks were held, so Django must not run
-        # their `on_commit` hooks again.
-        hooks = connection.run_on_commit
-        hooks[:] = [entry for entry in hooks if type(entry[1]) is not PendingJob]
+    if has_committed and transaction.hooks:
+        vars(connection)[_COMMITTED] = transaction
+        # A client must not close before its last lock ends.
+        last = max(transaction.hooks.values(), key=lambda hooks: hooks.registered_at)
+        last.closes, transaction.closes = transaction.closes, []
+    else:
+        transaction.end_hooks()
+    transaction.end(has_committed=has_committed)
 
 
 def _commit(method: Any, connection: Any) -> None:
@@ -155,54 +203,86 @@ def _set_autocommit(
     autocommit: bool,
     force_begin_transaction_with_broken_autocommit: bool = False,
 ) -> None:
-    is_atomic = force_begin_transaction_with_broken_autocommit
+    is_atomic, state = force_begin_transaction_with_broken_autocommit, vars(connection)
     # With SQLite and MySQL, turning autocommit on commits an open transaction.
-    is_commit = autocommit and _ATTRIBUTE in vars(connection) and not connection.in_atomic_block
+    is_commit = autocommit and _RECORD in state and not connection.in_atomic_block
     if is_commit:
         _check(connection)
-    method(connection, autocommit, is_atomic)
+    committed, state[_COMMITTED] = state.get(_COMMITTED), None
+    try:
+        # This runs the hooks of a committed transaction.
+        method(connection, autocommit, is_atomic)
+    finally:
+        if committed is not None:
+            committed.end_hooks()
     if is_commit:
         _end(connection, has_committed=True)
     elif is_atomic and not autocommit:
-        _begun.set(tuple(map(ref, [*_begun_in_context(), _transaction_of(connection)])))
+        _open_record(connection)
     note_transaction(connection, is_open=not connection.autocommit)
 
 
-def _savepoint(method: Any, connection: Any) -> Any:
-    sid = method(connection)
-    if (transaction := vars(connection).get(_ATTRIBUTE)) is not None and transaction.jobs:
-        transaction.jobs_before_savepoint[sid] = len(transaction.jobs)
-    return sid
+def _enter_atomic(method: Any, block: Any) -> None:
+    _last_begin.set(next(clock))
+    method(block)
 
 
-def _savepoint_rollback(method: Any, connection: Any, sid: str | None) -> None:
-    method(connection, sid)
-    if sid is not None and (transaction := vars(connection).get(_ATTRIBUTE)) is not None:
-        del transaction.jobs[transaction.jobs_before_savepoint.get(sid, 0) :]
+def _on_commit(method: Any, connection: Any, *args: Any, **kwargs: Any) -> None:
+    method(connection, *args, **kwargs)
+    if connection.in_atomic_block and not connection.closed_in_transaction:
+        _open_record(connection).last_hook = next(clock)
 
 
-def _execute(method: Any, cursor: Any, sql: object, *args: Any, **kwargs: Any) -> Any:
-    # With autocommit off, a connection is always in a transaction. That transaction is recorded
-    # only at its first write, as an idle connection would otherwise keep released locks held.
+def _execute(method: Any, cursor: Any, *args: Any, **kwargs: Any) -> Any:
     connection = cursor.db
-    is_manual = not (connection.in_atomic_block and connection.commit_on_exit)
-    if is_manual and not connection.autocommit and is_write(sql):
-        _transaction_of(connection)
-    return method(cursor, sql, *args, **kwargs)
+    if connection.autocommit or connection.closed_in_transaction:
+        return method(cursor, *args, **kwargs)
+    transaction, sql = _open_record(connection), args[0] if args else None
+    _callers.enter(transaction, threading.get_ident())
+    transaction.note_use()
+    if not transaction.has_write:
+        transaction.has_write = is_write(sql)
+        if isinstance(sql, str) and (mode := _ACCESS_MODE.match(sql)):
+            transaction.is_read_only = bool(mode[1])
+    transaction.note_statement(sql)
+    try:
+        return method(cursor, *args, **kwargs)
+    finally:
+        transaction.note_idle()
 
 
-def _wrap(owner: type, name: str, hook: Callable[..., Any]) -> None:
-    """Replaces a method by `hook`, which gets the original method as its first argument."""
-    method = getattr(owner, name)
-    wrapper = functools.wraps(method)(lambda *args, **kwargs: hook(method, *args, **kwargs))
-    setattr(owner, name, wrapper)
+def _get_driver_connection(connection: Any) -> Any:
+    """Counts the driver's connection as a use, as the statements on it can't be seen."""
+    state = vars(connection)
+    if (transaction := state.get(_RECORD)) is not None:
+        transaction.last_use = next(clock)
+    elif state.get("in_atomic_block") and not state["closed_in_transaction"]:
+        _open_record(connection).note_use()
+    return state.get("connection")
 
 
-_wrap(BaseDatabaseWrapper, "commit", _commit)
-_wrap(BaseDatabaseWrapper, "rollback", _rollback)
-_wrap(BaseDatabaseWrapper, "close", _close)
-_wrap(BaseDatabaseWrapper, "set_autocommit", _set_autocommit)
-_wrap(BaseDatabaseWrapper, "savepoint", _savepoint)
-_wrap(BaseDatabaseWrapper, "savepoint_rollback", _savepoint_rollback)
-_wrap(CursorWrapper, "_execute_with_wrappers", _execute)
-finders.append(_find_open)
+def _set_driver_connection(connection: Any, driver_connection: object) -> None:
+    vars(connection)["connection"] = driver_connection
+
+
+def _get_from_driver_cursor(method: Any, cursor: Any, name: str) -> Any:
+    """Counts the methods of the driver's cursor as a use, such as psycopg's `copy`."""
+    # `copy.copy` looks attributes up before it has set any.
+    if (connection := vars(cursor).get("db")) is not None:
+        _get_driver_connection(connection)
+    return method(cursor, name)
+
+
+install(
+    (BaseDatabaseWrapper, "commit", _commit),
+    (BaseDatabaseWrapper, "rollback", _rollback),
+    (BaseDatabaseWrapper, "close", _close),
+    (BaseDatabaseWrapper, "set_autocommit", _set_autocommit),
+    (BaseDatabaseWrapper, "on_commit", _on_commit),
+    (Atomic, "__enter__", _enter_atomic),
+    (CursorWrapper, "_execute_with_wrappers", _execute),
+    (CursorWrapper, "callproc", _execute),
+    (CursorWrapper, "__getattr__", _get_from_driver_cursor),
+)
+BaseDatabaseWrapper.connection = property(_get_driver_connection, _set_driver_connection)
+_kept.is_enabled = True

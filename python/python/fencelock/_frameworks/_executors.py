@@ -13,7 +13,7 @@ from collections.abc import Callable
 from concurrent.futures.thread import ThreadPoolExecutor
 from typing import Any, Final
 
-from fencelock._transactions import _callers, _holds
+from fencelock._transactions import _callers, _holds, _kept
 
 _original: Final[Any] = ThreadPoolExecutor.submit
 
@@ -24,26 +24,39 @@ def _submit(pool: ThreadPoolExecutor, fn: Callable[..., Any], /, *args: Any, **k
     if isinstance(pool, getattr(interpreters, "InterpreterPoolExecutor", ())):
         # This subclass pickles its calls, which share no session with their submitter.
         return _original(pool, fn, *args, **kwargs)
-    caller, holders = _callers.identify_caller(), _holds.holders.get()
-    around = [weak for user, weak in _callers.used_in_context.get() if user == caller]
-    call = _callers.PoolCall(around, (fn, *args, *kwargs.values()))
+    holders, call = _holds.holders.get(), _callers.PoolCall((fn, *args, *kwargs.values()))
+    submitter = call.submitter
+    # Waiters for the submitter's locks may fill asyncio's pool, so it must not queue behind them.
+    # The program's own pools are left alone, as it may rely on their size and their threads.
+    needs_spare_thread = (
+        getattr(pool, "_thread_name_prefix", None) == "asyncio"
+        and len(pool._threads) >= pool._max_workers
+        and not submitter.has_spare_thread
+        and _kept.has_locks()
+    )
 
     def run(*args: Any, **kwargs: Any) -> Any:
         tokens: tuple[Any, ...] = (
             _callers.latest.set(None),
             _holds.holders.set(holders),
-            _callers.used_in_context.set(()),
+            _callers.entered.set(()),
         )
-        _callers.pool_thread.call = call
+        _callers.worker.call = call
         try:
             return fn(*args, **kwargs)
         finally:
-            _callers.pool_thread.call = None
+            _callers.worker.call = None
             call.end()
             for token in tokens:
                 token.var.reset(token)
 
-    return _original(pool, run, *args, **kwargs)
+    if not needs_spare_thread:
+        return _original(pool, run, *args, **kwargs)
+    spare, submitter.has_spare_thread = ThreadPoolExecutor(1, "asyncio-spare"), True
+    future = _original(spare, run, *args, **kwargs)
+    future.add_done_callback(lambda _: setattr(submitter, "has_spare_thread", False))
+    spare.shutdown(wait=False)
+    return future
 
 
 ThreadPoolExecutor.submit = _submit  # type: ignore[method-assign,assignment]

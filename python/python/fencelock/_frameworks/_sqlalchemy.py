@@ -1,164 +1,105 @@
 """Reports the transactions of SQLAlchemy's connections. Importing this module installs the hooks.
 
-A transaction *counts* if it keeps the leases that are released inside it held until it ends. Even a
-read begins a transaction, so one counts only after a write. It *lends* a kept lease to a later
-acquire of the same lock. The lease's *owners* are the transactions that have worked under it.
+A transaction *counts* if it keeps the leases under which it was used. Even a read begins a
+transaction, so one counts only after a write. It *lends* a kept lease to a later acquire of the
+same lock. The lease's *owners* are the transactions that keep it.
 
-A caller (a thread or task) is inside the transactions that it has used, or that the tasks and
-threads it started have used under its lock. `_callers` adds those that other threads have used on
-its behalf. `_sqlalchemy_orm` reports the transactions of sessions.
+`_holds` finds the callers that a transaction has to do with. `_sqlalchemy_orm` reports the
+transactions of sessions.
 """
 
 # ruff: noqa: ANN401
 
-import functools
-import sys
-from collections.abc import Callable, Iterator
-from contextlib import closing
-from typing import Any, Final
-from weakref import WeakKeyDictionary, ref
+from __future__ import annotations
 
-from sqlalchemy import event
-from sqlalchemy.engine import Connection, Engine, RootTransaction
+import sys
+import threading
+from collections.abc import Callable
+from contextlib import closing, suppress
+from typing import Any, Final
+from weakref import ref
+
+from sqlalchemy.engine import Connection, Engine, RootTransaction, TwoPhaseTransaction
 from sqlalchemy.util import await_only
 
-from fencelock._frameworks._statements import has_failed, is_write
+from fencelock._frameworks._statements import has_begun, is_aborted, is_write
+from fencelock._frameworks._wrapping import install
 from fencelock._process import _greenlets
 from fencelock._scopes._commits import before_commit, note_transaction
-from fencelock._transactions import _callers, _holds
-from fencelock._transactions._callers import used_in_context
-from fencelock._transactions._kept import PendingJob, Transaction, Wait, finders
-from fencelock.errors import WouldDeadlockError
+from fencelock._transactions import _callers, _holds, _kept
+from fencelock._transactions._transaction import Transaction, refusal_error
 
 TEST_OPTION: Final = "fencelock_test_transaction"
 """The execution option of a connection whose transaction surrounds a test, and so never counts."""
 
-CREATOR: Final = "_fencelock_creator"
+RECORD: Final = "_fencelock_transaction"
+"""The attribute of a connection or session that has our record of its transaction, or None.
+
+A connection that a session has opened shares the session's record. A connection lacks the attribute
+if its transaction is older than these hooks.
+"""
+
+_CREATOR: Final = "_fencelock_creator"
 """The attribute of a connection or session that has the `Caller` who created it."""
 
-by_root: WeakKeyDictionary[object, AlchemyTransaction] = WeakKeyDictionary()
-"""Our record of each outermost transaction of a connection or session, which is dropped with it.
+_IS_BUSY: Final = "_fencelock_is_busy"
+"""The attribute of a connection that is true while SQLAlchemy itself uses the driver."""
 
-A connection that a session has opened shares the session's record.
-"""
+_RIVAL: Final = (
+    "another session or connection of this thread or task keeps it until its commit, and this one "
+    "can't see that one's changes; commit the first session before you acquire the lock again, use "
+    "one session for both, or set until_commit=False if the lock protects none of the first "
+    "session's rows"
+)
 
 
 class AlchemyTransaction(Transaction):
     """The outermost transaction of a connection. A subclass stands for that of a session.
 
     Attributes:
-        has_write: Whether the transaction has written, and so keeps the leases released inside it.
         sessions: The transactions of the sessions that have joined this connection's transaction.
-        joined: The transactions of the program's own connections that this session has joined,
-            which may outlast it.
-        foreign_lock: The name of a lock under which this transaction has made a change, while
-            another transaction on the same database kept that lock. The change may rest on old
-            data, so this transaction must not commit.
-        changers: The callers whose first use of this transaction was to change an ORM object, each
-            with the thread pool's call that it ran in, if any.
     """
 
-    def __init__(self, root: Any, owner: object) -> None:
-        """`owner` is the connection or session of `root`."""
+    def __init__(self, owner: Any) -> None:
+        """`owner` is the connection or session."""
         super().__init__()
-        self.creator = getattr(owner, CREATOR, None)
-        if self.creator is not None:
-            self.creator.created[self] = None
         self._owner = ref(owner)
-        self.root = ref(root)
-        self.has_write = False
-        self.sessions: list[AlchemyTransaction] = []
-        self.joined: list[AlchemyTransaction] = []
-        self.foreign_lock: str | None = None
-        self.changers: set[tuple[_callers.Identity, _callers.PoolCall | None]] = set()
-        self._read_beside: set[_holds.Owners] = set()
-        self._jobs: list[tuple[PendingJob, list[object]]] = []
+        self.sessions: _callers.Table[None] = _callers.Table()
+        self.is_older_than_hooks = _CREATOR not in vars(owner)
+        self.creator = vars(owner).setdefault(_CREATOR, None)
+        if self.creator is not None:
+            self.creator.transactions.add(self, None)
 
-    def find_owner(self) -> object:
+    def find_owner(self) -> Any:
         return self._owner()
 
-    def find_counting(self) -> Iterator[Transaction]:
-        if self.has_write:
-            yield self
-
-    def join(self) -> list[Transaction]:
-        counting = list(self.find_counting())
-        if counting:
-            note_use(self)
-        return counting
+    def find_users(self) -> list[Any]:
+        """Returns this transaction, and those of the sessions that have joined it."""
+        return [self, *self.sessions.find_open()] if self.sessions else [self]
 
     def find_engines(self) -> list[Engine]:
         """Returns the engines that the transaction uses, or will use for its pending changes."""
-        root = self.root()
-        return [] if root is None else [root.connection.engine]
+        return [] if (connection := self._owner()) is None else [connection.engine]
 
     def is_rival(self, owners: _holds.Owners, engines: list[Engine] | None = None) -> bool:
-        """Whether this transaction may miss the writes of `owners`, which keep a lease.
-
-        Such a *rival* is a separate transaction on the same database as an owner that has not
-        ended, or one that has read while that was so.
-        """
-        if owners in self._read_beside:
-            return True
-        others = {one for weak in owners if _is_open(one := weak())}
-        if others & {self, *self.sessions, *self.joined} or others & {*self.find_counting()}:
+        """Whether this is another transaction than `owners`, on the database of an open one."""
+        if self.weak in owners:
+            return False
+        alive = (one for weak in owners if isinstance(one := weak(), AlchemyTransaction))
+        others = [one for one in alive if not one.has_ended]
+        own = {*self.find_users(), *self.find_counting()}
+        if any(one in own or self.weak in one.sessions for one in others):
             return False
         databases = set(map(_database_of, engines or self.find_engines()))
-        return any(
-            _database_of(engine) in databases
-            for one in others
-            if isinstance(one, AlchemyTransaction)
-            for engine in one.find_engines()
-        )
-
-    def note_read_beside(self, owners: _holds.Owners) -> None:
-        """Records that this transaction has read while the writes of `owners` were uncommitted.
-
-        It may have read old data, so `is_rival` stays true even after `owners` have committed.
-        """
-        self._read_beside.add(owners)
-
-    def note_rival_read(self, name: str) -> None:
-        """Notes that the caller has borrowed the lock `name`, and reads in another transaction.
-
-        That read can't see this transaction's uncommitted writes. So this transaction's commit will
-        fail if the caller is only presumed to work in it: if the caller is one of `changers`, or
-        runs under one of `unproven_loans`.
-        """
-        holds = (hold for _, hold in self.unproven_loans.copy().values() if hold is not None)
-        is_changer = (_callers.identify_caller(), _callers.pool_thread.call) in self.changers
-        if is_changer or any(hold.is_around_caller() for hold in holds):
-            self.misused_lock = name
+        return any(_database_of(each) in databases for one in others for each in one.find_engines())
 
     def note_loan(self, name: str, owners: _holds.Owners) -> None:
-        if any(self.find_counting()) and self.is_rival(owners):
-            self.foreign_lock = name
+        if self.is_rival(owners):
+            self.refusal = name, _RIVAL
 
-    def check(self, wait: Wait = _greenlets.call) -> None:
-        if self.foreign_lock is not None:
-            raise _foreign_lock_error(self.foreign_lock)
-        # Committing counts as a use of this transaction. So a caller that has borrowed a lease from
-        # it, and commits it, passes the check of `unproven_loans`.
-        _holds.note_use(self)
-        super().check(wait)
-
-    def open_savepoints(self) -> Iterator[object]:
-        """Yields the value by which `drop_jobs` identifies each open savepoint."""
-        root = self.root()
-        savepoint = None if root is None else root.connection.get_nested_transaction()
-        while savepoint is not None:
-            yield savepoint._savepoint
-            savepoint = savepoint._previous_nested
-
-    def add_job(self, job: PendingJob) -> None:
-        self._jobs.append((job, list(self.open_savepoints())))
-
-    def pending_jobs(self) -> list[PendingJob]:
-        return [job for job, _ in self._jobs]
-
-    def drop_jobs(self, savepoint: object) -> None:
-        """Forgets the jobs that have run inside a savepoint that is rolled back."""
-        self._jobs = [entry for entry in self._jobs if savepoint not in entry[1]]
+    def note_commit(self, _committed: RootTransaction) -> None:
+        """Notes that the database has committed one of this transaction's connections."""
+        self.end(wait, has_committed=True)
 
 
 def _database_of(engine: Engine) -> object:
@@ -167,52 +108,6 @@ def _database_of(engine: Engine) -> object:
     if url.database in (None, "", ":memory:"):
         return engine.pool
     return url.get_backend_name(), url.host, url.port, url.database
-
-
-def _foreign_lock_error(name: str) -> WouldDeadlockError:
-    return WouldDeadlockError(
-        f"lock {name!r}: another session or connection of this thread or task keeps it until its "
-        "commit, and this one can't see that one's changes; commit the first session before you "
-        "acquire the lock again, use one session for both, or set until_commit=False if the lock "
-        "protects none of the first session's rows",
-        lock=name,
-    )
-
-
-def _is_open(transaction: Transaction | None) -> bool:
-    return transaction is not None and not transaction.has_ended
-
-
-def note_use(transaction: Transaction) -> None:
-    """Records that the caller is inside a transaction."""
-    _holds.note_use(transaction)
-    _callers.note_use(transaction)
-    used, caller = used_in_context.get(), _callers.identify_caller()
-    if (entry := (caller, ref(transaction))) not in used:
-        used_in_context.set((*(old for old in used if _is_open(old[1]())), entry))
-
-
-def note_change(transaction: AlchemyTransaction) -> None:
-    """Like `note_use`, for a caller that changes an object, maybe without knowing its session."""
-    caller = _callers.identify_caller()
-    if (caller, ref(transaction)) in used_in_context.get():
-        # This runs for each assignment to an attribute, so it skips what the first use has noted.
-        _holds.note_use(transaction)
-    else:
-        transaction.changers.add((caller, _callers.pool_thread.call))
-        note_use(transaction)
-
-
-def _find_open() -> list[Transaction]:
-    found: dict[Transaction, None] = {}
-    for user, weak in used_in_context.get():
-        if (
-            (used := weak()) is not None
-            and not used.has_ended
-            and user == _callers.identify_caller()
-        ):
-            found.update(dict.fromkeys(used.find_counting()))
-    return list(found)
 
 
 def wait(block: Callable[[], Any], begin: Callable[..., Any]) -> Any:
@@ -227,65 +122,100 @@ def wait(block: Callable[[], Any], begin: Callable[..., Any]) -> Any:
 
 def transaction_of(connection: Connection) -> AlchemyTransaction | None:
     """Returns the record of a connection's open transaction; None if it has none."""
-    if (root := connection.get_transaction()) is None:
-        return None
-    if (transaction := by_root.get(root)) is None:
-        transaction = by_root[root] = AlchemyTransaction(root, connection)
+    state = vars(connection)
+    transaction: AlchemyTransaction | None = state.get(RECORD)
+    if transaction is None and connection.in_transaction():
+        may_have_written = RECORD not in state and can_count(connection)
+        transaction = state[RECORD] = AlchemyTransaction(connection)
+        transaction.has_write = may_have_written
     return transaction
+
+
+def _is_autocommit(connection: Connection) -> bool:
+    if connection._is_autocommit_isolation():
+        return True
+    if (pooled := connection._dbapi_connection) is None:
+        return False
+    is_on = getattr(pooled.dbapi_connection, "autocommit", None) is True
+    with suppress(AttributeError, NotImplementedError):
+        is_on = is_on or connection.dialect.detect_autocommit_setting(pooled.dbapi_connection)  # type: ignore[arg-type]
+    # SQLAlchemy's manual has SQLite's users turn this mode on, and send `BEGIN` in a listener.
+    return is_on and not has_begun(pooled.driver_connection)
 
 
 def can_count(connection: Connection) -> bool:
     """Whether a connection's writes await a real commit."""
-    is_test = connection.get_execution_options().get(TEST_OPTION)
-    return not is_test and not connection._is_autocommit_isolation()
+    return not connection._execution_options.get(TEST_OPTION) and not _is_autocommit(connection)
 
 
-@event.listens_for(Engine, "engine_connect")
-def _note_creator(connection: Connection) -> None:
-    setattr(connection, CREATOR, _callers.register())
+def note_creator(method: Any, owner: Any, *args: Any, **kwargs: Any) -> None:
+    """Wraps the constructor of connections and sessions."""
+    vars(owner)[_CREATOR] = _callers.register()
+    method(owner, *args, **kwargs)
 
 
-@event.listens_for(Engine, "begin")
-def _note_begin(connection: Connection) -> None:
+def _begin(method: Any, root: RootTransaction, connection: Connection) -> None:
+    method(root, connection)
+    vars(connection)[RECORD] = None
     note_transaction(connection, is_open=True)
 
 
-@event.listens_for(Engine, "before_cursor_execute")
-def _note_statement(connection: Connection, _cursor: object, sql: str, *_details: object) -> None:
-    if (transaction := transaction_of(connection)) is None:
-        return
-    # Under a lease borrowed from another transaction, refuse a write before it is sent: it could
-    # wait forever for a row that the other transaction has locked.
-    for name, owners in _holds.find_loans():
+def _note_use(transaction: AlchemyTransaction, connection: Connection, sql: object) -> list[Any]:
+    """Notes a statement before it is sent. Returns the transactions that it is part of."""
+    # Under a lease that another transaction has lent, a read would miss that one's changes, and a
+    # write could wait forever for one of its rows.
+    for name, owners in _holds.find_loans() if _holds.holders.get() else ():
         if transaction.is_rival(owners, [connection.engine]):
-            if is_write(sql):
-                raise _foreign_lock_error(name)
-            transaction.note_read_beside(owners)
-            for weak in owners:
-                if isinstance(lender := weak(), AlchemyTransaction):
-                    lender.note_rival_read(name)
-    for one in (transaction, *transaction.sessions):
-        if one.foreign_lock is not None and is_write(sql):
-            raise _foreign_lock_error(one.foreign_lock)
-        note_use(one)
+            raise refusal_error(name, _RIVAL)
+    users = transaction.find_users()
+    for one in users:
+        if one.refusal is not None and is_write(sql):
+            raise refusal_error(*one.refusal)
+        _holds.note_use(one)
         if not one.has_write and is_write(sql):
             # A test's outer transaction never keeps locks, but a session that has joined it does,
             # until the session's own commit.
-            is_joined = one is not transaction and not connection._is_autocommit_isolation()
+            is_joined = one is not transaction and not _is_autocommit(connection)
             one.has_write = is_joined or can_count(connection)
+    return users
 
 
-@event.listens_for(Engine, "rollback_savepoint")
-def _drop_jobs(connection: Connection, name: str, *_details: object) -> None:
-    if (transaction := transaction_of(connection)) is not None:
-        transaction.drop_jobs(name)
+def _call_driver(connection: Connection, method: Any, *args: Any) -> Any:
+    """Calls a method of SQLAlchemy whose use of `Connection.connection` is not the program's."""
+    state = vars(connection)
+    was_busy, state[_IS_BUSY] = state.get(_IS_BUSY), True
+    try:
+        return method(*args)
+    finally:
+        state[_IS_BUSY] = was_busy
 
 
-def _has_failed(connection: Connection) -> bool:
+def _execute(method: Any, connection: Connection, dialect: Any, context: Any, *args: Any) -> Any:
+    transaction = transaction_of(connection)
+    users = () if transaction is None else _note_use(transaction, connection, context.statement)
+    for one in users:
+        one.note_statement(context.statement)
+    try:
+        return _call_driver(connection, method, connection, dialect, context, *args)
+    finally:
+        for one in users:
+            one.note_idle()
+
+
+def _get_driver_connection(method: Any, connection: Connection) -> Any:
+    """Counts the driver's connection as a write, as the statements on it can't be seen."""
+    if not vars(connection).get(_IS_BUSY) and (transaction := transaction_of(connection)):
+        for one in _note_use(transaction, connection, None):
+            # The program may keep a cursor, and use it under any later lock.
+            one.last_use = sys.maxsize
+    return method(connection)
+
+
+def _is_aborted(connection: Connection) -> bool:
     """Whether PostgreSQL will answer the `COMMIT` with a rollback."""
     if connection.invalidated or connection.dialect.name != "postgresql":
         return False
-    if (answer := has_failed(connection.connection.driver_connection)) is not None:
+    if (answer := is_aborted(connection.connection.driver_connection)) is not None:
         return answer
     # asyncpg doesn't report the state. A failed transaction refuses every statement.
     try:
@@ -296,63 +226,65 @@ def _has_failed(connection: Connection) -> bool:
     return False
 
 
-@event.listens_for(Engine, "prepare_twophase")
-def _check(connection: Connection, *_details: object) -> None:
-    if (transaction := transaction_of(connection)) is not None:
-        users = (transaction, *transaction.sessions)
-        is_failed = any(one.pending_jobs() for one in users) and _has_failed(connection)
+def _check(connection: Connection) -> None:
+    if (transaction := vars(connection).get(RECORD)) is not None:
+        users = transaction.find_users()
+        has_failed = any(one.jobs for one in users) and _is_aborted(connection)
         for one in users:
             one.check(wait)
-            one.has_failed |= is_failed
+            one.is_aborted |= has_failed
     before_commit(connection)
 
 
-@event.listens_for(Engine, "commit")
-def _check_commit(connection: Connection) -> None:
+def _prepare(method: Any, root: TwoPhaseTransaction) -> None:
+    _call_driver(root.connection, _check, root.connection)
+    _call_driver(root.connection, method, root)
+
+
+def _commit(method: Any, root: RootTransaction) -> None:
+    connection = root.connection
     try:
-        _check(connection)
-    except BaseException:
-        # After a failed commit, SQLAlchemy assumes that the database has ended the transaction.
-        if not connection.invalidated:
-            connection.dialect.do_rollback(connection.connection)
-        raise
-
-
-@event.listens_for(Engine, "commit_twophase")
-def _check_unprepared_commit(connection: Connection, xid: object, is_prepared: bool) -> None:
-    try:
-        if not is_prepared:
-            _check(connection)
-    except BaseException:
-        if not connection.invalidated:
-            connection.dialect.do_rollback_twophase(connection, xid, is_prepared)
-        raise
-
-
-def _report_end(name: str, *, is_commit: bool) -> None:
-    """Wraps a method that ends a connection's transaction, to release its locks afterwards.
-
-    SQLAlchemy's `commit` and `rollback` events come too early: before the database has acted.
-    """
-    method = getattr(RootTransaction, name)
-
-    @functools.wraps(method)
-    def end(root: RootTransaction, *args: Any, **kwargs: Any) -> None:
-        has_committed = False
         try:
-            method(root, *args, **kwargs)
-            has_committed = is_commit
-        finally:
-            transaction = by_root.pop(root, None)
-            # After a commit, leave a session's record open: the session may have further
-            # connections to commit, and `_sqlalchemy_orm` reports its end.
-            if transaction is not None and (transaction.root() is root or not has_committed):
-                transaction.end(wait, has_committed=has_committed)
+            if not getattr(root, "_is_prepared", False):
+                _call_driver(connection, _check, connection)
+        except BaseException:
+            # After a failed commit, SQLAlchemy assumes that the database has ended the transaction.
+            _call_driver(connection, root._connection_rollback_impl)
+            raise
+        _call_driver(connection, method, root)
+    except BaseException:
+        _end_rolled_back(connection)
+        raise
+    transaction, vars(connection)[RECORD] = vars(connection).get(RECORD), None
+    for one in () if transaction is None else transaction.find_users():
+        one.note_commit(root)
 
-    setattr(RootTransaction, name, end)
+
+def _close(method: Any, root: RootTransaction, try_deactivate: bool = False) -> None:
+    is_current = root.connection._transaction is root
+    try:
+        _call_driver(root.connection, method, root, try_deactivate)
+    finally:
+        if is_current:
+            _end_rolled_back(root.connection)
 
 
-_report_end("_do_commit", is_commit=True)
-_report_end("_close_impl", is_commit=False)
-finders.append(_find_open)
-_holds.is_enabled = True
+def _end_rolled_back(connection: Connection) -> None:
+    transaction, vars(connection)[RECORD] = vars(connection).get(RECORD), None
+    if transaction is not None:
+        transaction.end(wait, has_committed=False)
+
+
+_holds.older_threads.update(threading.enumerate())
+install(
+    (RootTransaction, "_close_impl", _close),
+    (RootTransaction, "_connection_commit_impl", _commit),
+    (TwoPhaseTransaction, "_connection_commit_impl", _commit),
+    (TwoPhaseTransaction, "prepare", _prepare),
+    (RootTransaction, "__init__", _begin),
+    (Connection, "__init__", note_creator),
+    (Connection, "_exec_single_context", _execute),
+    (Connection, "_exec_insertmany_context", _execute),
+    (Connection, "connection", _get_driver_connection),
+)
+_holds.follows_children = _kept.is_enabled = True

@@ -3,7 +3,7 @@
 A blocking call would stop the hub (the library's event loop), and with it the greenlet that could
 end the wait. So an operation starts asynchronously, as in asyncio, and the hub watches a descriptor
 for its completion. Threads without a hub, such as gevent's thread pool, block as usual. Programs
-without greenlets only pay for one lookup in `sys.modules`.
+without a hub only pay for lookups in `sys.modules`.
 """
 
 from __future__ import annotations

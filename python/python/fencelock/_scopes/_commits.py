@@ -67,7 +67,10 @@ def check_not_lost(lease: LeaseBase) -> None:
 
 def note_transaction(connection: object, *, is_open: bool) -> None:
     """Records that a transaction has begun or ended. The hooks of the ORMs call this."""
-    _guards_at_begin[connection] = _active_guards() if is_open else []
+    if is_open and _guards.get():
+        _guards_at_begin[connection] = _active_guards()
+    else:
+        _guards_at_begin.pop(connection, None)
 
 
 def before_commit(connection: object) -> None:

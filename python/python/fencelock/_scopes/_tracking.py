@@ -181,7 +181,8 @@ def current_caller(task: object = None) -> CallerId:
         task = modules["asyncio"].current_task()
     if task is None and "trio" in modules:
         task = trio_task()
-    greenlet = _greenlets.current_greenlet() if "greenlet" in modules else None
+    has_hub = "gevent.hub" in modules or "eventlet.hubs" in modules
+    greenlet = _greenlets.current_greenlet() if has_hub else None
     return (
         this_thread.leases,
         None if task is None else ref(task),
@@ -191,7 +192,7 @@ def current_caller(task: object = None) -> CallerId:
 
 def is_in_event_loop() -> bool:
     """Whether an event loop of asyncio or trio runs the caller."""
-    return _is_in_asyncio() or trio_task() is not None
+    return _is_in_asyncio() or ("trio" in sys.modules and trio_task() is not None)
 
 
 def trio_task() -> object:

@@ -1,4 +1,4 @@
-"""Identifies the callers that use SQLAlchemy, and relates them to the creator of a session.
+"""Identifies the callers that use transactions, and relates them to the creator of a session.
 
 Other threads may use a session without inheriting its creator's context, so the session records its
 creator. Likewise, a call in a thread pool records its submitter.
@@ -7,65 +7,63 @@ creator. Likewise, a call in a thread pool records its submitter.
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterator
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
-from weakref import WeakKeyDictionary, ref
+from weakref import ref
 
-from fencelock import _native
-from fencelock._scopes._tracking import current_caller
+from fencelock._scopes._tracking import CallerId, current_caller
 
 if TYPE_CHECKING:
-    from fencelock._transactions._kept import Transaction
+    from fencelock._process._leases import ThreadLeases
+    from fencelock._transactions._transaction import Transaction
 
-type Identity = tuple[int, object, ref[Any] | None]
-"""A caller's fork generation, thread and task.
-
-Greenlets need no id, as each begins with a new context.
-"""
-
-_substitution: ContextVar[tuple[Identity, Identity] | None] = ContextVar(
-    "fencelock.substitution", default=None
-)
-"""The identity of a worker thread, and that of the task which `act_for` makes it count as."""
+type Identity = ThreadLeases | ref[Any]
+"""A thread or a task. Greenlets need no id, as each begins with a new context."""
 
 
-def identify_caller() -> Identity:
-    """Identifies the calling thread or task, or the task that this thread acts for."""
-    thread, task, _ = current_caller()
-    actual, substitution = (_native.fork_generation(), thread, task), _substitution.get()
-    return substitution[1] if substitution and substitution[0] == actual else actual
+class Table[T](dict["ref[Transaction]", T]):
+    """Maps open transactions to values, without keeping them alive. Any thread may use it."""
 
+    _prune_at = 8
 
-def act_for(identity: Identity) -> None:
-    """Makes this thread count as another caller, in the current context."""
-    _substitution.set(None)
-    _substitution.set((identify_caller(), identity))
+    def add(self, transaction: Transaction, value: T) -> None:
+        """Sets a transaction's value. Now and then, it removes the transactions that have ended."""
+        if len(self) >= self._prune_at:
+            self._prune_at = 2 * len(self.find_open()) + Table._prune_at
+        self[transaction.weak] = value
 
+    def find_open(self) -> list[Transaction]:
+        """Returns the open transactions, and removes the others."""
+        found = []
+        for weak in self.copy():
+            if (one := weak()) is None or one.has_ended:
+                self.pop(weak, None)
+            else:
+                found.append(one)
+        return found
 
-def find_task(identity: Identity | None = None) -> Any:  # noqa: ANN401
-    """Returns a caller's task of asyncio; None for a thread or a task of trio.
-
-    trio always awaits its tasks, so they need no check of whether they have ended.
-    """
-    weak = (identity or identify_caller())[2]
-    task = None if weak is None else weak()
-    return task if hasattr(task, "done") else None
+    def find_later(self: Table[int], time: float) -> list[Transaction]:
+        """Returns the open transactions whose value is later than `time`."""
+        return [one for one in self.find_open() if self.get(one.weak, 0) > time]
 
 
 class Caller:
     """A thread or task that has created a session or connection, or has submitted a `PoolCall`.
 
     Attributes:
-        in_threads: The transactions that other threads have used for this caller: those of its
-            sessions, and those that its ended `PoolCall`s have left open.
-        created: The transactions of its sessions and connections.
+        transactions: Those of its sessions and connections, and those that its ended `PoolCall`s
+            have left open.
+        freed: The transactions that a plain thread has used while this caller held a lock, which
+            they don't keep. Each has the name of that lock.
+        has_spare_thread: Whether one of its calls runs outside a pool that was full.
     """
+
+    has_spare_thread = False
 
     def __init__(self, identity: Identity) -> None:
         self.identity = identity
-        self.in_threads: WeakKeyDictionary[Transaction, None] = WeakKeyDictionary()
-        self.created: WeakKeyDictionary[Transaction, None] = WeakKeyDictionary()
+        self.transactions: Table[None] = Table()
+        self.freed: Table[str] = Table()
 
     def done(self) -> bool:
         """Always False, as for a running task: this record is dropped when its context ends."""
@@ -77,16 +75,16 @@ class PoolCall:
 
     Attributes:
         submitter: The caller of `submit`.
-        around: The transactions that the submitter had used at that time.
+        around: The submitter's `entered` at that time.
         given: The function and its arguments, until the call ends.
         used: The transactions that the call has used.
     """
 
-    def __init__(self, around: list[ref[Any]], given: tuple[object, ...]) -> None:
+    def __init__(self, given: tuple[object, ...]) -> None:
         self.submitter = register()
-        self.around = around
+        self.around = entered.get()
         self.given = given
-        self.used: WeakKeyDictionary[Transaction, None] = WeakKeyDictionary()
+        self.used: Table[None] = Table()
 
     def done(self) -> bool:
         """Whether the call has ended. It is named like `asyncio.Task.done`, to stand in for it."""
@@ -95,21 +93,22 @@ class PoolCall:
     def end(self) -> None:
         """Leaves the call's open transactions to its submitter."""
         self.given = ()
-        for transaction in _find_open(self.used):
-            self.submitter.in_threads[transaction] = None
+        for transaction in self.used.find_open():
+            self.submitter.transactions.add(transaction, None)
 
     def find_submitters_transactions(self) -> list[Transaction]:
         """Returns the open transactions of the submitter, and of the threads that work for it."""
-        around = (one for weak in self.around if (one := weak()) and not one.has_ended)
-        return [*around, *_find_open(self.submitter.in_threads)]
+        around = _find_entered_by(self.submitter.identity, self.around)
+        return [*around, *self.submitter.transactions.find_open()]
 
 
-class _PoolThread(threading.local):
+class _Worker(threading.local):
     call: PoolCall | None = None
+    task: Identity | None = None
 
 
-pool_thread = _PoolThread()
-"""The `PoolCall` that this thread runs.
+worker = _Worker()
+"""The `PoolCall` that this thread runs, or the task that awaits its call in anyio's pool.
 
 It is no context variable, as `asyncio.to_thread` runs its function in another context.
 """
@@ -117,63 +116,75 @@ It is no context variable, as `asyncio.to_thread` runs its function in another c
 latest: ContextVar[Caller | None] = ContextVar("fencelock.caller", default=None)
 """The `Caller` last registered in this context. It may be that of a parent task or thread."""
 
-used_in_context: ContextVar[tuple[tuple[object, ref[Transaction]], ...]] = ContextVar(
-    "fencelock.sqlalchemy", default=()
-)
-"""The transactions that the current context has used, each with its caller.
+type _Entries = tuple[tuple[object, ref[Transaction]], ...]
 
-Both are needed. The context separates the requests that one thread of a pool serves. The caller
+entered: ContextVar[_Entries] = ContextVar("fencelock.transactions", default=())
+"""The transactions that the current context has used, each with its user. They may have ended.
+
+Both are needed. The context separates the requests that one thread of a pool serves. The user
 separates a task or thread from its parent, whose context it has inherited.
 """
 
 
-def _find_open(table: WeakKeyDictionary[Transaction, None]) -> Iterator[Transaction]:
-    # `keyrefs` makes a copy in one step, as another thread may add a transaction.
-    return (one for weak in table.keyrefs() if (one := weak()) is not None and not one.has_ended)
+def identify(caller_id: CallerId | None = None) -> Identity:
+    """Identifies the calling thread or task, or the task that this thread works for."""
+    thread, task, _ = caller_id or current_caller()
+    return task or worker.task or thread
+
+
+def find_task(identity: Identity) -> Any:  # noqa: ANN401
+    """Returns a caller's task of asyncio; None for a thread or a task of trio.
+
+    trio always awaits its tasks, so they need no check of whether they have ended.
+    """
+    task = identity() if isinstance(identity, ref) else None
+    return task if hasattr(task, "done") else None
 
 
 def find_own() -> Caller | None:
     """Returns the caller's record, if it has one."""
     last = latest.get()
-    return last if last is not None and last.identity == identify_caller() else None
+    return last if last is not None and last.identity == identify() else None
 
 
 def register() -> Caller:
     """Returns the caller's record. The first call in a context creates it."""
     if (own := find_own()) is None:
-        own = Caller(identify_caller())
+        own = Caller(identify())
         latest.set(own)
     return own
 
 
-def note_use(transaction: Transaction) -> None:
-    """Records that this thread has used a transaction, for the callers that it works for.
+def enter(transaction: Transaction, user: object) -> None:
+    """Records that the caller is inside a transaction. `Transaction.has_user` gets `user`."""
+    if (entry := (user, transaction.weak)) not in (entries := entered.get()):
+        entered.set((*_without_ended(entries), entry))
 
-    Those are the creator of the session, and the submitter of the running `PoolCall`. A task's use
-    is not recorded.
-    """
-    if identify_caller()[2] is not None:
-        return
-    if (call := pool_thread.call) is not None:
-        call.used[transaction] = None
-    if (creator := transaction.creator) is not None and creator is not find_own():
-        creator.in_threads[transaction] = None
+
+def _without_ended(entries: _Entries) -> _Entries:
+    return tuple([entry for entry in entries if (one := entry[1]()) and not one.has_ended])
+
+
+def _find_entered_by(user: object, entries: _Entries) -> list[Transaction]:
+    return [one for each, weak in entries if each == user and (one := weak()) and not one.has_ended]
+
+
+def find_entered() -> list[Transaction]:
+    """Returns the open transactions that the caller is inside."""
+    if not (entries := entered.get()):
+        return []
+    # Without ended entries, the caller's next acquire takes the fast path.
+    if len(rest := _without_ended(entries)) < len(entries):
+        entered.set(rest)
+    return [one for user, weak in rest if (one := weak()) and one.has_user(user)]
 
 
 def find_inherited() -> list[Transaction]:
     """Returns the open transactions that the current context knows of, also by inheritance.
 
-    They are those used by the last caller that has used any in this context, and those of the
-    sessions and connections created by `latest`. Either may be the current caller, or a parent
-    whose context it has inherited.
+    They are those of the last caller that has used any in this context, and those of `latest`.
+    Either may be the current caller, or a parent whose context it has inherited.
     """
-    used, creator = used_in_context.get(), latest.get()
-    found = [one for user, weak in used if user == used[-1][0] and (one := weak())]
-    created = () if creator is None else _find_open(creator.created)
-    return [*(one for one in found if not one.has_ended), *created]
-
-
-def find_in_threads() -> list[Transaction]:
-    """Returns the open transactions that other threads have used for the caller."""
-    own = find_own()
-    return list(_find_open(own.in_threads)) if own is not None and own.in_threads else []
+    entries, creator = entered.get(), latest.get()
+    used = _find_entered_by(entries[-1][0], entries) if entries else []
+    return used if creator is None else [*used, *creator.transactions.find_open()]

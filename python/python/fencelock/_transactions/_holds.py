@@ -1,7 +1,11 @@
-"""Finds the transactions of SQLAlchemy that are used between an acquire and its release.
+"""Finds the transactions that are used in a *hold*: between an acquire and its release.
 
-A session may be used in a *child*: a task or thread that the lock's holder starts, as by
-`asyncio.gather`. A child inherits a copy of the holder's context, so it reports its uses to a
+A hold and each use of a transaction read `clock`. A transaction was used in a hold if its last use
+is later than the hold's beginning, and if it has to do with the holder. For Django, that means that
+the holder is inside it.
+
+A session of SQLAlchemy may also be used in a *child*: a task or thread that the holder starts, as
+by `asyncio.gather`. A child inherits a copy of the holder's context, so it reports its uses to a
 `_Holder` that both copies share. A task that is still running at the release was not awaited, so
 its transactions don't keep the lease.
 
@@ -11,55 +15,78 @@ it from a later acquire.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import math
+import sys
+import threading
+from collections.abc import Iterator, Sequence
 from contextvars import ContextVar
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final
-from weakref import WeakKeyDictionary, WeakSet, ref
+from weakref import WeakSet, ref
 
-from fencelock._transactions._callers import (
-    Identity,
-    find_inherited,
-    find_own,
-    find_task,
-    identify_caller,
-    pool_thread,
-)
+from fencelock._transactions import _callers
+from fencelock._transactions._callers import Identity, Table, find_task, identify, worker
 
 if TYPE_CHECKING:
-    from fencelock._transactions._kept import Transaction
+    from fencelock._scopes._tracking import CallerId
+    from fencelock._transactions._transaction import Transaction
 
 type Owners = frozenset[ref[Transaction]]
-"""The transactions that have worked under a kept lease, and so may share it."""
+"""The transactions that keep a lease, and so may share it."""
 
-is_enabled = False
+follows_children = False
 """Whether the hooks of SQLAlchemy are installed."""
 
-_clock: Final = count(1)
+clock: Final = count(1)
 """Orders the beginnings of holds and the uses of transactions, across all callers."""
+
+_in_plain_threads: Final[Table[int]] = Table()
+"""The time of each transaction's last use by a thread that is neither a pool's nor the main one."""
+
+older_threads: Final[WeakSet[threading.Thread]] = WeakSet()
+"""The threads that were running when the hooks of SQLAlchemy were installed."""
+
+_unclaimed: Final[Table[int]] = Table()
+"""Like `_in_plain_threads`, for sessions from before the hooks, and threads from after them.
+
+The holder may have created such a session and started the thread, so the session keeps its lock.
+"""
 
 
 class _Holder:
     """A thread or task that holds leases.
 
-    Its acquires are numbered. An SQL statement then records one number for each holder, instead of
-    updating each lease.
+    An SQL statement records one time for each holder, instead of updating each lease.
 
     Attributes:
-        used: For each transaction, this holder's count of acquires at the transaction's last use.
-            For a use by a child, it is the count when that child started.
-        tasks: For each transaction, the children that must have ended before its use counts:
+        used: For each transaction, the time of this holder's last acquire before the transaction's
+            last use. For a use by a child, it is the last acquire before that child started.
+        children: For each transaction, the children that must have ended before its use counts:
             asyncio tasks that have used it, and a thread pool's call that has created its session.
         loans: The lock names of the lent leases that this holder is using, by the lease's owners
-            and then by the number of the acquire.
+            and then by the time of the acquire.
     """
+
+    __slots__ = ("__weakref__", "caller", "children", "loans", "used")
 
     def __init__(self, caller: Identity) -> None:
         self.caller = caller
-        self.acquires = 0
-        self.used: WeakKeyDictionary[Transaction, int] = WeakKeyDictionary()
-        self.tasks: WeakKeyDictionary[Transaction, WeakSet[Any]] = WeakKeyDictionary()
+        self.used: Table[int] = Table()
+        self.children: Table[WeakSet[Any]] = Table()
         self.loans: dict[Owners, dict[int, str]] = {}
+
+    def note_use(self, transaction: Transaction, acquired: int, user: Identity) -> None:
+        if self.used.get(transaction.weak, 0) < acquired:
+            self.used.add(transaction, acquired)
+        if user == self.caller:
+            return
+        # A thread that uses the holder's session is no such child: it can't be cancelled, so its
+        # use always counts.
+        is_creator = transaction.creator is _callers.find_own()
+        if (child := find_task(user) or (worker.call if is_creator else None)) is not None:
+            if (children := self.children.get(transaction.weak)) is None:
+                self.children.add(transaction, children := WeakSet())
+            children.add(child)
 
 
 holders: ContextVar[tuple[tuple[ref[_Holder], int], ...]] = ContextVar(
@@ -67,123 +94,174 @@ holders: ContextVar[tuple[tuple[ref[_Holder], int], ...]] = ContextVar(
 )
 """The holders under whose locks the current context runs: the caller, and its parents.
 
-Each comes with the number of its last acquire that this context has seen.
+Each comes with the time of its last acquire that this context has seen.
 """
 
-
-def _find_holders() -> list[tuple[_Holder, int]]:
-    return [(holder, number) for weak, number in holders.get() if (holder := weak()) is not None]
-
-
 type Request = tuple[_Holder, int]
-"""A holder, and the number of one of its acquires."""
+"""A holder, and the time of one of its acquires."""
 
 
 def begin_request() -> Request:
-    """Numbers a new acquire of the caller, and records that number in the current context.
-
-    From now on, the caller and the children that it starts report their transactions under it.
-    """
-    caller, around = identify_caller(), _find_holders()
-    holder = next((one for one, _ in around if one.caller == caller), None) or _Holder(caller)
-    holder.acquires += 1
-    _enter(holder, holder.acquires, around)
-    return holder, holder.acquires
+    """Begins an acquire whose coroutine another task may run. See `Hold.pass_to`."""
+    return _note_acquire(identify(), next(clock))
 
 
-def _enter(holder: _Holder, number: int, around: list[Request]) -> None:
-    others = ((ref(one), last) for one, last in around if one is not holder)
-    holders.set((*others, (ref(holder), number)))
+def _note_acquire(caller: Identity, now: int, holder: _Holder | None = None) -> Request:
+    """Records an acquire in the current context, where the children that start later see it."""
+    others = []
+    for entry in holders.get():
+        if (one := entry[0]()) is None:
+            continue
+        if one.caller == caller:
+            holder = holder or one
+        else:
+            others.append(entry)
+    holder = holder or _Holder(caller)
+    holders.set((*others, (ref(holder), now)))
+    return holder, now
+
+
+def is_holder() -> bool:
+    """Whether the caller has acquired a lease that it has not released."""
+    return any((one := weak()) and one.caller == identify() for weak, _ in holders.get())
 
 
 class Hold:
-    """One *hold*: the span from an acquire to its release. It keeps its `_Holder` alive.
+    """The span from an acquire to its release. It keeps its `_Holder` alive.
 
     Attributes:
-        owners: The transactions that have worked under the lease before, if it is lent.
+        began: The `clock` at the acquire.
         call: The thread pool's call that has acquired the lease, if one has.
+        around: The transactions that the holder was inside when it gave the lease to a stream.
+        owners: The transactions that keep the lease, if it is lent.
         lender: The transaction that has lent the lease although the holder had not used it yet.
     """
 
-    __slots__ = ("_began", "_holder", "_name", "_number", "call", "lender", "owners")
+    began: float
+    call: _callers.PoolCall | None = None
+    around: Sequence[ref[Transaction]] = ()
+    owners: Owners = frozenset()
+    lender: ref[Transaction] | None = None
+    _request: Request | None = None
 
-    def __init__(self, name: str, owners: Owners = frozenset()) -> None:
-        """Begins a hold of the caller. Only a lent lease has `owners`."""
-        self._name = name
-        self._began = next(_clock)
-        self.owners = owners
-        self.call = pool_thread.call
-        self.lender: ref[Transaction] | None = None
-        self._attach(begin_request())
+    def __init__(self, caller_id: CallerId | None) -> None:
+        self.began = now = next(clock)
+        self._outer_error = id(sys.exception())
+        if follows_children:
+            self.call = worker.call
+            self._request = _note_acquire(identify(caller_id), now)
 
-    def _attach(self, request: Request) -> None:
-        self._holder, self._number = request
-        if self.owners:
-            self._holder.loans.setdefault(self.owners, {})[self._number] = self._name
+    def has_failed(self) -> bool:
+        """Whether an exception that was raised in this hold is passing through the caller."""
+        return (error := sys.exception()) is not None and id(error) != self._outer_error
+
+    def note_loan(self, name: str, owners: Owners) -> None:
+        """Notes that the lease is lent, so that `find_loans` yields it until `end_loan`."""
+        if self._request is not None and owners:
+            holder, acquired = self._request
+            self.owners = owners
+            holder.loans.setdefault(owners, {})[acquired] = name
+
+    def end_loan(self) -> str | None:
+        """Undoes `note_loan`, and returns the name that it was given."""
+        if self._request is None or not self.owners:
+            return None
+        holder, acquired = self._request
+        names = holder.loans.get(self.owners, {})
+        name = names.pop(acquired, None)
+        if not names:
+            holder.loans.pop(self.owners, None)
+        return name
 
     def pass_to(self, request: Request) -> None:
         """Moves the hold to the task that called `acquire`, if another task ran the coroutine."""
-        if request[0] is not self._holder:
-            self.end()
-            self._attach(request)
-            _enter(*request, _find_holders())
+        if self._request is not None and request[0] is not self._request[0]:
+            name = self.end_loan()
+            self._request = _note_acquire(request[0].caller, request[1], request[0])
+            if name is not None:
+                self.note_loan(name, self.owners)
 
-    def find_used_by_successor(self) -> list[Transaction]:
-        """Returns the transactions that were used under a lease whose acquirer has ended.
+    def has_used(self, transaction: Transaction) -> bool:
+        """Whether the holder or a child, also one that still runs, has used this transaction."""
+        if self._request is None:
+            return False
+        holder, acquired = self._request
+        return holder.used.get(transaction.weak, 0) >= acquired
 
-        The task or thread pool's call that acquired the lease has handed it to another caller,
-        whose uses this hold has not recorded. The release runs in that caller's context, or in a
-        copy of it, so the transactions are looked up there.
-        """
-        if not self._has_acquirer_ended():
+    def find_reported(self) -> list[Transaction]:
+        """Returns the open transactions that the holder or its ended children have used."""
+        if self._request is None:
             return []
-        return [one for one in find_inherited() if one.last_use > self._began]
+        holder = self._request[0]
+        return [
+            one
+            for one in holder.used.find_open()
+            if self.has_used(one) and all(task.done() for task in holder.children.get(one.weak, ()))
+        ]
 
-    def _has_acquirer_ended(self) -> bool:
-        caller = self._holder.caller
-        if (task := caller[2]) is not None and task() is None:
+    def find_own(self) -> list[Transaction]:
+        """Returns the open transactions of the caller that releases, and of its threads."""
+        found = _callers.find_entered()
+        if follows_children:
+            if (own := _callers.find_own()) is not None:
+                created = own.transactions.find_open()
+                found += [one for one in created if one.last_use_in_thread > self.began]
+            if (call := worker.call) is not None and call is not self.call:
+                # This call did not acquire the lease, so it releases it on behalf of its submitter.
+                found += call.find_submitters_transactions()
+            if _unclaimed:
+                found += _unclaimed.find_later(self.began)
+        return found
+
+    def has_changed_hands(self) -> bool:
+        """Whether the task or pool's call that acquired the lease has ended.
+
+        It has then handed the lease to another caller, whose uses this hold has not recorded. The
+        release runs in that caller's context, or in a copy of it.
+        """
+        if self._request is None:
+            return False
+        if isinstance(caller := self._request[0].caller, ref) and caller() is None:
             return True
         acquirer = find_task(caller) or self.call
         return acquirer is not None and acquirer.done()
 
-    def find_used(self) -> list[Transaction]:
-        """Returns the open transactions that the holder or its children have used in this hold."""
-        used = self._holder.used
-        # `keyrefs` makes a copy in one step, as a child thread may add a transaction.
-        alive = (one for weak in used.keyrefs() if (one := weak()) is not None)
-        found = (one for one in alive if not one.has_ended and used[one] >= self._number)
-        tasks = self._holder.tasks
-        return [one for one in found if all(task.done() for task in tasks.get(one, ()))]
+    def note_freed(self, name: str, keepers: list[Transaction]) -> None:
+        """Notes the transactions that plain threads have used in this hold, but that don't keep it.
 
-    def is_around_caller(self) -> bool:
-        """Whether the caller is the holder, or a child that was started in this hold."""
-        return any(one is self._holder and last >= self._number for one, last in _find_holders())
+        Nothing tells whether such a thread worked for the holder, until the holder commits for it.
+        """
+        for one in _in_plain_threads.find_later(self.began) if _in_plain_threads else ():
+            if one not in keepers and one.find_counting():
+                _callers.register().freed.add(one, name)
+                if worker.call is not None:
+                    worker.call.submitter.freed.add(one, name)
 
-    def has_used(self, transaction: Transaction) -> bool:
-        """Whether the holder or a child, also one that still runs, has used this transaction."""
-        return self._holder.used.get(transaction, 0) >= self._number
 
-    def end(self) -> None:
-        """Ends the hold at the lease's release, so that `find_loans` no longer yields it."""
-        if (names := self._holder.loans.get(self.owners)) is not None:
-            names.pop(self._number, None)
-            if not names:
-                self._holder.loans.pop(self.owners, None)
+UNSEEN: Final = Hold(None)
+"""The hold of a lease that was acquired before a framework's import. Any use is later."""
+UNSEEN.began = -1
+
+RELEASED: Final = Hold(None)
+"""The hold of a lease that the program has released. No use is later."""
+RELEASED.began = math.inf
 
 
 def note_use(transaction: Transaction) -> None:
-    """Tells the holds around the caller that it uses a transaction."""
-    transaction.last_use = next(_clock)
-    for holder, number in _find_holders():
-        if holder.used.get(transaction, 0) < number:
-            holder.used[transaction] = number
-        if holder.caller == identify_caller():
-            continue
-        # Record the children whose use counts only once they have ended. A thread that uses the
-        # holder's session is not among them: it can't be cancelled, so its use always counts.
-        child = find_task() or (pool_thread.call if transaction.creator is find_own() else None)
-        if child is not None:
-            holder.tasks.setdefault(transaction, WeakSet()).add(child)
+    """Records that the caller uses a transaction of SQLAlchemy."""
+    user, now = identify(), transaction.note_use()
+    for weak, acquired in holders.get():
+        if (holder := weak()) is not None:
+            holder.note_use(transaction, acquired, user)
+    if not isinstance(user, ref):
+        transaction.last_use_in_thread = now
+        if (call := worker.call) is not None:
+            call.used.add(transaction, None)
+        elif user.is_secondary:
+            _in_plain_threads.add(transaction, now)
+            if transaction.is_older_than_hooks and threading.current_thread() not in older_threads:
+                _unclaimed.add(transaction, now)
+    _callers.enter(transaction, user)
 
 
 def find_loans() -> Iterator[tuple[str, Owners]]:
@@ -191,12 +269,12 @@ def find_loans() -> Iterator[tuple[str, Owners]]:
 
     Of one holder's leases with the same owners, only the first is yielded.
     """
-    for holder, number in _find_holders():
-        for owners, names in holder.loans.copy().items():
+    for weak, acquired in holders.get():
+        for owners, names in holder.loans.copy().items() if (holder := weak()) else ():
             try:
                 first, name = next(iter(names.items()))
             except StopIteration, RuntimeError:
                 # The holder's thread is releasing the lease at this moment.
                 continue
-            if first <= number:
+            if first <= acquired:
                 yield name, owners

@@ -1,293 +1,142 @@
-"""Keeps a released lease held until the caller's database transaction ends.
+"""Keeps a released lease held until the end of the transactions that were used under it.
 
 The rules are in the engine's `Transaction`. This module finds the transactions to apply them to.
+Locks call it only if `is_enabled`.
 
-Each hook in `_frameworks` adds a function to `finders`, and calls `Transaction.check` before a
-commit and `Transaction.end` after a commit or rollback. Locks call the functions of this module,
-but only if `finders` is not empty.
-
-A transaction *counts* if it keeps the leases that are released inside it; each hook says when it
-does. To *lend* a kept lease is to return it from a later acquire in the same transaction.
+A transaction *counts* if it may change rows; each hook in `_frameworks` says when it does. To
+*lend* a kept lease is to return it from a later acquire in the same transaction.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from functools import partial
 from typing import TYPE_CHECKING, Any
-from weakref import ref
 
 from fencelock import _native
-from fencelock._process import _events, _greenlets
 from fencelock._scopes._held_sets import HeldSet
-from fencelock._scopes._tracking import end_scope, trio_task
-from fencelock._transactions import _abandoned, _callers, _holds, _lenders, _waiters
-from fencelock.errors import (
-    AcquireTimeoutError,
-    FencelockError,
-    LockLostError,
-    NotHeldError,
-    WouldDeadlockError,
+from fencelock._scopes._tracking import end_scope
+from fencelock._transactions import _callers, _holds, _lenders, _waiters
+from fencelock._transactions._holds import RELEASED, Hold
+from fencelock._transactions._transaction import (
+    MISUSED,
+    PendingJob,
+    PostponedClose,
+    Transaction,
+    keepers,
 )
+from fencelock.errors import AcquireTimeoutError, NotHeldError, WouldDeadlockError
 
 if TYPE_CHECKING:
     from fencelock._api._base import ClientBase, LeaseBase, LockBase
 
+is_enabled = False
+"""Whether the hooks of a framework are installed."""
 
-type Wait = Callable[[Callable[[], Any], Callable[..., Any]], Any]
-"""Runs an engine operation to its end, given its blocking call and its `begin_` call."""
-
-finders: list[Callable[[], Iterable[Transaction]]] = []
-"""For each imported framework, a function that returns the transactions that the caller is in."""
-
-
-class PendingJob:
-    """A finished job of `once` or `every`, to be marked as done when its transactions commit."""
-
-    __slots__ = ("commits_left", "lease")
-
-    def __init__(self, lease: LeaseBase, commits_left: int) -> None:
-        self.lease = lease._native
-        self.commits_left = commits_left
-
-    def __call__(self, wait: Wait = _greenlets.call) -> None:
-        """Counts a commit, and marks the job as done at the last one."""
-        self.commits_left -= 1
-        if self.commits_left:
-            return
-        try:
-            wait(self.lease.mark_done, self.lease.begin_mark_done)
-        except FencelockError as error:
-            _events.logger.warning(
-                "a job has committed, but may run again, as it was not marked as done: %s",
-                error,
-                extra=_events.log_extra(self.lease.name),
-            )
+type Loan = tuple[LeaseBase, Transaction | None]
+"""A kept lease, with its lender unless the borrower is inside that transaction."""
 
 
-class _PostponedClose:
-    """A client's close, which takes effect once each transaction around it has ended."""
-
-    __slots__ = ("client", "ends_left", "grace")
-
-    def __init__(self, client: ClientBase, grace: float, ends_left: int) -> None:
-        self.client = client
-        self.grace = grace
-        self.ends_left = ends_left
-
-    def note_end(self, wait: Wait | None) -> None:
-        self.ends_left -= 1
-        if self.ends_left:
-            return
-        if self.grace or wait is None:
-            self.client._begin_close(self.grace)
-        else:
-            wait(self.client._native.close, self.client._native.begin_close)
-
-
-class Transaction:
-    """One outermost transaction of a framework. Dropping it frees its locks.
-
-    Attributes:
-        creator: With SQLAlchemy, the caller that has created the session or connection.
-        has_failed: Whether the database will turn the commit into a rollback, without an error.
-        is_committing: Whether `check` has begun. From then on, no unproven loan is made.
-        unproven_loans: The leases lent to callers that have not yet used this transaction. It maps
-            the id of each native lease to the name of its lock, and its hold once that has begun.
-            The commit fails unless the borrower uses the transaction during that hold.
-        misused_lock: The lock name of an unproven loan that was released without that use, or whose
-            borrower has read the same database in another transaction. If set, the commit fails.
-        last_use: With SQLAlchemy, the `_holds._clock` of its last use by any caller.
-    """
-
-    def __init__(self) -> None:
-        self.native = _native.Transaction()
-        self.creator: _callers.Caller | None = None
-        self.closes: list[_PostponedClose] = []
-        self.has_releases = False
-        self.has_ended = False
-        self.has_failed = False
-        self.is_committing = False
-        self.unproven_loans: dict[int, tuple[str, _holds.Hold | None]] = {}
-        self.misused_lock: str | None = None
-        self.last_use = 0
-
-    def find_owner(self) -> object:
-        """With SQLAlchemy, returns the session or connection."""
-        return None
-
-    def is_in_threads_session(self) -> bool:
-        """Whether this is the transaction of the calling thread's `scoped_session`."""
-        return False
-
-    def find_counting(self) -> Iterator[Transaction]:
-        """Yields the transactions that keep the leases released by a user of this one.
-
-        With SQLAlchemy, that is this one after a write, and the one that its session has joined.
-        """
-        raise NotImplementedError
-
-    def join(self) -> list[Transaction]:
-        """Records the caller as a user if this transaction counts. Returns those that count."""
-        raise NotImplementedError
-
-    def note_loan(self, name: str, owners: _holds.Owners) -> None:
-        """Notes that this transaction was used under a lease that `owners` have lent."""
-        raise NotImplementedError
-
-    def add_job(self, job: PendingJob) -> None:
-        """Registers a job, so that a rollback of the current savepoint drops it."""
-        raise NotImplementedError
-
-    def pending_jobs(self) -> list[PendingJob]:
-        """Returns the jobs that no rollback of a savepoint has dropped."""
-        raise NotImplementedError
-
-    def check(self, wait: Wait = _greenlets.call) -> None:
-        """Raises `LockLostError` or `WouldDeadlockError` if the transaction must not commit."""
-        self.is_committing = True
-        loans = self.unproven_loans.copy().values()
-        unused = (name for name, hold in loans if hold is None or not hold.has_used(self))
-        if (name := next(unused, self.misused_lock)) is not None:
-            raise WouldDeadlockError(
-                f"lock {name!r}: another task or thread has shared it with this transaction "
-                "without using its session, or has read in another one, and so may have missed its "
-                "changes; commit before you await or submit that work, or let it use only this "
-                "session under the lock",
-                lock=name,
-            )
-        if self.has_releases:
-            wait(self.native.check, self.native.begin_check)
-
-    def end(self, wait: Wait = _greenlets.call, *, has_committed: bool) -> None:
-        """Marks the committed jobs as done, releases the locks, and runs the postponed closes."""
-        if self.has_ended:
-            return
-        self.has_ended = True
-        try:
-            for job in self.pending_jobs() if has_committed and not self.has_failed else ():
-                job(wait)
-        finally:
-            _abandoned.forget(self)
-            try:
-                _release(self.native.end(), wait)
-            finally:
-                self._run_closes(wait)
-
-    def _run_closes(self, wait: Wait | None) -> None:
-        while self.closes:
-            self.closes.pop().note_end(wait)
-
-    def __del__(self, forget: Callable[[object], None] = _abandoned.forget) -> None:
-        # `forget` is bound as a default argument, as the interpreter's exit may have cleared this
-        # module's globals.
-        forget(self)
-        del self.native
-        self._run_closes(None)
-
-
-def _release(leases: list[LeaseBase], wait: Wait) -> None:
-    """Releases the leases of an ended transaction.
-
-    This raises no error, as the caller would take it for a failure of the commit.
-    """
-    if not leases:
-        return
-    held = HeldSet(leases)
-    try:
-        if warnings := wait(partial(held._native.release, False), held._native.begin_release):
-            _events.log_now(warnings)
-    except LockLostError:
-        # The engine has logged the loss.
-        held.keep_lost_until_notified()
-    except FencelockError as error:
-        extra = _events.log_extra(error.lock)
-        _events.logger.debug("a transaction's release failed: %s", error, extra=extra)
+def _of_this_process(transactions: Iterable[Transaction]) -> list[Transaction]:
+    generation = _native.fork_generation()
+    return [one for one in dict.fromkeys(transactions) if one.generation == generation]
 
 
 def find_open() -> list[Transaction]:
-    """Returns the transactions that the caller is in."""
-    return [transaction for find in finders for transaction in find()]
+    """Returns the counting transactions that the caller is inside."""
+    if not (entered := _callers.find_entered()):
+        return entered
+    return _of_this_process([each for one in entered for each in one.find_counting()])
 
 
-def _join_used(lease: LeaseBase) -> list[Transaction]:
+def has_locks() -> bool:
+    """Whether the caller holds a lock, or one of its transactions keeps one."""
+    if keepers:
+        own = _callers.find_own()
+        transactions = [*_callers.find_entered(), *(own.transactions.find_open() if own else ())]
+        if any(one.native is not None for one in transactions):
+            return True
+    return _holds.is_holder()
+
+
+def _find_keepers(lease: LeaseBase, *, is_by_holder: bool = True) -> list[Transaction]:
     """Returns the counting transactions that were used under a lease, by any thread or task.
 
-    The caller becomes a user of them, apart from those that it has only inherited.
+    The caller joins them, apart from those that it has only inherited.
     """
-    if (hold := lease._hold) is None:
-        return []
-    used = [*hold.find_used(), *_callers.find_in_threads()]
-    if (call := _callers.pool_thread.call) is not None and call is not hold.call:
-        # This pool call did not acquire the lease, so it releases it on behalf of its submitter.
-        used += call.find_submitters_transactions()
-    joined = [transaction for one in used for transaction in one.join()]
-    # The caller may only have inherited these, so it must not become their user.
-    inherited = (each for one in hold.find_used_by_successor() for each in one.find_counting())
-    return [*joined, *inherited]
-
-
-def _find_lender(lease: LeaseBase) -> Transaction | None:
-    """Returns the transaction that has lent a lease to a caller that had not used it."""
-    hold = lease._hold
-    return None if hold is None or hold.lender is None else hold.lender()
+    hold, key = lease._hold, lease._lock._key
+    own = hold.find_own() if is_by_holder else [one for weak in hold.around if (one := weak())]
+    related = [one for one in dict.fromkeys([*hold.find_reported(), *own]) if not one.has_ended]
+    found = [each for one in related for each in one.find_keepers(key, hold.began)]
+    for one in found:
+        one.join()
+    if hold.has_changed_hands():
+        inherited = _callers.find_inherited()
+        found += [each for one in inherited for each in one.find_keepers(key, hold.began)]
+    return _of_this_process(found)
 
 
 def _excuse_loan(lease: LeaseBase) -> None:
-    """Lets a lease's lender commit although the borrower has not used its transaction.
-
-    Call this only if the borrower has done no work under the lease.
-    """
-    if (lender := _find_lender(lease)) is not None:
+    """Lets a lease's lender commit although the borrower has not used its transaction."""
+    if (weak := lease._hold.lender) is not None and (lender := weak()) is not None:
         lender.unproven_loans.pop(id(lease._native), None)
 
 
-def _end_hold(lease: LeaseBase) -> None:
-    if (hold := lease._hold) is None:
-        return
-    if (lender := _find_lender(lease)) is not None and id(lease._native) in lender.unproven_loans:
-        if not hold.has_used(lender):
-            lender.misused_lock = lease.name
-        del lender.unproven_loans[id(lease._native)]
-    lease._hold = None
-    hold.end()
-    for transaction in (*hold.find_used(), *hold.find_used_by_successor()) if hold.owners else ():
-        transaction.note_loan(lease.name, hold.owners)
+def _end_loan(lease: LeaseBase, used: list[Transaction]) -> None:
+    """Fails the commits that the hold of a lent lease has made unsafe."""
+    hold = lease._hold
+    if hold.lender is not None and (lender := hold.lender()) is not None:
+        if id(lease._native) in lender.unproven_loans and not hold.has_used(lender):
+            lender.refusal = lease.name, MISUSED
+        _excuse_loan(lease)
+    if hold.end_loan() is not None:
+        for transaction in used:
+            transaction.note_loan(lease.name, hold.owners)
 
 
-def _natives(transactions: list[Transaction]) -> list[_native.Transaction]:
-    return [transaction.native for transaction in transactions]
-
-
-def keep(lease: LeaseBase, transactions: list[Transaction] | None = None) -> bool:
+def keep(lease: LeaseBase, *, is_by_holder: bool = True) -> bool:
     """Runs before each release. Returns True if a transaction keeps the lease instead.
+
+    Without `is_by_holder`, the caller may be unrelated to the lease, as a finalizer is.
 
     Raises:
         NotHeldError: The lease is kept, and the program has released it before.
     """
-    if not (lease._lock._options.until_commit or lease._was_kept):
-        _end_hold(lease)
+    hold = lease._hold
+    # Each use of a transaction advances the clock.
+    is_unused = next(_holds.clock) == hold.began + 1 and not _callers.entered.get()
+    if not lease._was_kept and (is_unused or not lease._lock._options.until_commit):
+        lease._hold = RELEASED
         return False
-    used = _join_used(lease)
-    _end_hold(lease)
-    transactions = [*(find_open() if transactions is None else transactions), *used]
+    transactions = _find_keepers(lease, is_by_holder=is_by_holder)
+    if is_by_holder:
+        hold.note_freed(lease.name, transactions)
+    if lease._was_kept:
+        _end_loan(lease, transactions)
+    lease._hold = RELEASED
     if not (transactions or lease._was_kept):
         return False
-    for transaction in transactions:
-        if not transaction.has_releases:
-            transaction.has_releases = True
-            _abandoned.watch(transaction)
-    if not _native.Transaction.keep(_natives(transactions), lease._native, lease):
+    natives = [one.open_native() for one in transactions]
+    if not _native.Transaction.keep(natives, lease._native, lease):
         return False
+    key, has_failed = lease._lock._key, is_by_holder and hold.has_failed()
+    owners = [one for weak in lease._owners if (one := weak()) and not one.has_ended]
     lease._was_kept = True
-    if _holds.is_enabled:
-        owners = [one for weak in lease._owners if (one := weak()) and not one.has_ended]
-        lease._owners = frozenset(map(ref, [*owners, *used] or transactions))
-        _lenders.note_kept(transactions, lease._lock._key)
+    lease._owners = frozenset([one.weak for one in (*owners, *transactions)])
+    for one in transactions:
+        one.note_kept(key, _lenders.find_heirs(one, key), has_failed=has_failed)
     end_scope(lease)
-    _waiters.offer(lease._lock._key)
+    _waiters.offer(key)
     return True
+
+
+def keep_for_stream(lease: LeaseBase) -> None:
+    """Lets the transactions that were used under a lease keep it, and borrows it back."""
+    if lease._lock._options.until_commit and (found := _find_keepers(lease)) and keep(lease):
+        lend(found, lease._lock)
+    if lease._hold is not _holds.UNSEEN:
+        # The stream may be read inside the caller's transactions, but end anywhere.
+        lease._hold.around = [one.weak for one in _callers.find_entered()]
 
 
 def keep_members(held: HeldSet) -> HeldSet | None:
@@ -296,16 +145,15 @@ def keep_members(held: HeldSet) -> HeldSet | None:
     Raises:
         NotHeldError: The program has released all leases before.
     """
-    if not finders:
+    if not is_enabled:
         return held
-    transactions = find_open()
     rest, has_kept = [], False
     for lease in held.leases:
         # After the set's first release, a lease that is still held may be lent to other code.
         if held.was_kept and lease.is_held():
             continue
         with suppress(NotHeldError):
-            if keep(lease, transactions):
+            if keep(lease):
                 has_kept = True
             else:
                 rest.append(lease)
@@ -320,6 +168,10 @@ def keep_members(held: HeldSet) -> HeldSet | None:
     raise NotHeldError(f"lock {name!r}: its set was released before; release once", lock=name)
 
 
+def _natives(transactions: Iterable[Transaction]) -> list[_native.Transaction]:
+    return [one.native for one in transactions if one.native is not None]
+
+
 def lend[LeaseT: LeaseBase](
     transactions: list[Transaction], lock: LockBase[LeaseT]
 ) -> LeaseT | None:
@@ -329,82 +181,56 @@ def lend[LeaseT: LeaseBase](
         WouldDeadlockError: The kept lease can't serve this request.
         LockLostError: The kept lease has ended.
     """
-    if lock._others:
-        # `lock` stands for a set, whose members `lending` has already tried to borrow.
+    # A lock with `_others` stands for a set, whose members `lending` has already tried to borrow.
+    if lock._others or not keepers:
         return None
-    if not (transactions or _lenders.find_keepers(lock._key)):
-        return None
-    loan = _borrow(transactions, lock, None)
-    return None if loan is None else _begin_loan(lock, *loan)
+    loan = borrow(transactions, lock, None)
+    return None if loan is None else begin_loan(lock, loan)
 
 
-def _borrow(
-    transactions: list[Transaction], lock: LockBase[Any], borrower: _lenders.Borrower | None
-) -> tuple[LeaseBase, Transaction | None] | None:
-    """Returns a kept lease, with its lender unless that is one of the caller's `transactions`."""
-    if (kept := _native.Transaction.lend(_natives(transactions), lock._native)) is not None:
+def borrow(transactions: list[Transaction], lock: LockBase[Any], task: object) -> Loan | None:
+    """Takes a kept lease for the caller, or for a waiting `task`. It raises as `lend` does."""
+    others = _lenders.find_keepers(lock._key)
+    own = _natives([*transactions, *(one for one in others if one.is_bound_to_caller())])
+    if own and (kept := _native.Transaction.lend(own, lock._native)) is not None:
         return kept, None
-    if not _holds.is_enabled:
-        return None
-    for lender in (borrower or _lenders.Borrower()).find_offers(lock._key):
+    for lender in _lenders.find_offers(others, lock._key, task) if others else ():
         if lender.is_committing:
             continue
-        if (kept := _native.Transaction.lend([lender.native], lock._native)) is not None:
+        if (kept := _native.Transaction.lend(_natives([lender]), lock._native)) is not None:
             # Record the loan first, and then read `is_committing` again. A concurrent `check` does
             # the reverse, so at least one of the two threads notices the other.
             lender.unproven_loans[id(kept._native)] = kept.name, None
             if not lender.is_committing:
                 return kept, lender
-            _cancel_loan(kept, lender)
+            cancel_loan((kept, lender))
     return None
 
 
-def _cancel_loan(kept: LeaseBase, lender: Transaction | None) -> None:
+def cancel_loan(loan: Loan) -> None:
+    """Undoes `borrow`."""
+    kept, lender = loan
     if lender is not None:
         del lender.unproven_loans[id(kept._native)]
     give_back([kept])
 
 
-def _begin_loan[LeaseT: LeaseBase](
-    lock: LockBase[LeaseT], kept: LeaseBase, lender: Transaction | None
-) -> LeaseT:
-    if lender is not None and lender.creator is not None and lender.creator is _callers.find_own():
+def begin_loan[LeaseT: LeaseBase](lock: LockBase[LeaseT], loan: Loan) -> LeaseT:
+    """Hands a borrowed lease to the caller."""
+    kept, lender = loan
+    lease = lock._reuse_lease(kept)
+    lease._hold = hold = Hold(None)
+    hold.note_loan(lease.name, lease._owners)
+    if lender is None:
+        return lease
+    if lender.creator is not None and lender.creator is _callers.find_own():
         # A session's creator is inside its transaction, whoever has done the work so far.
         lender.join()
         del lender.unproven_loans[id(kept._native)]
-        lender = None
-    lease = lock._reuse_lease(kept)
-    if lender is not None and lease._hold is not None:
-        lease._hold.lender = ref(lender)
-        lender.unproven_loans[id(kept._native)] = lease.name, lease._hold
+    else:
+        hold.lender = lender.weak
+        lender.unproven_loans[id(kept._native)] = lease.name, hold
     return lease
-
-
-async def wait_or_borrow[LeaseT: LeaseBase](
-    transactions: list[Transaction], lock: LockBase[LeaseT], wait: Callable[[], Awaitable[LeaseT]]
-) -> tuple[LeaseT, bool]:
-    """Awaits an acquire, or borrows the lease if the caller's transaction gets it meanwhile.
-
-    Returns the lease, and whether it was lent.
-    """
-    if lock._others or not (transactions or _holds.is_enabled) or trio_task() is not None:
-        return await wait(), False
-    borrower = _lenders.Borrower()
-
-    def borrow() -> tuple[LeaseBase, Transaction | None] | None:
-        # If the kept lease can't serve this request, the wait goes on until its timeout.
-        with suppress(FencelockError):
-            return _borrow(transactions, lock, borrower)
-        return None
-
-    lease, loan = await _waiters.wait_or_borrow(
-        lock._key,
-        wait,
-        borrow,
-        lambda unused: _cancel_loan(*unused),
-        lambda: bool(_lenders.find_keepers(lock._key)),
-    )
-    return (_begin_loan(lock, *loan), True) if lease is None else (lease, False)
 
 
 @contextmanager
@@ -432,60 +258,57 @@ def give_back(lent: Iterable[LeaseBase]) -> None:
     """
     for lease in lent:
         _excuse_loan(lease)
-        if not keep(lease, []):
+        if not keep(lease, is_by_holder=False):
             lease._native.give_back()
 
 
-@contextmanager
-def waiting(
-    transactions: list[Transaction], lock: LockBase[Any], limit: float | None
-) -> Iterator[float | None]:
-    """Yields the timeout for a wait, which has a default inside transactions.
+def default_timeout(lock: LockBase[Any]) -> float | None:
+    """Returns the timeout of a wait inside a transaction, if the program gives none."""
+    for one in (lock, *lock._others):
+        if one._options.until_commit and (limit := one._native.timeout_in_transaction):
+            return limit
+    return None
 
-    If the wait times out, this adds advice about the transactions to the error.
-    """
-    if limit is None and transactions:
-        locks = (one for one in (lock, *lock._others) if one._options.until_commit)
-        limit = next(filter(None, (one._native.timeout_in_transaction for one in locks)), None)
-    try:
-        yield limit
-    except AcquireTimeoutError as error:
-        if isinstance(error, WouldDeadlockError):
-            raise
-        if transactions:
-            error.args = (f"{error}{_native.Transaction.timeout_note(_natives(transactions))}",)
-        keepers = (
-            one for each in (lock, *lock._others) for one in _lenders.find_keepers(each._key)
+
+def add_advice(
+    error: AcquireTimeoutError, transactions: list[Transaction], lock: LockBase[Any]
+) -> None:
+    """Adds advice about the transactions to the error of a wait."""
+    if isinstance(error, WouldDeadlockError):
+        return
+    if transactions:
+        error.args = (f"{error}{_native.Transaction.timeout_note(_natives(transactions))}",)
+    others = (one for each in (lock, *lock._others) for one in _lenders.find_keepers(each._key))
+    if any(one.find_owner() is not None and one not in transactions for one in others):
+        error.args = (
+            f"{error}; if this task or thread works in the transaction that keeps the lock, "
+            "run a statement in its session before the acquire",
         )
-        if any(one.find_owner() is not None and one not in transactions for one in keepers):
-            error.args = (
-                f"{error}; if this task or thread works in the transaction that keeps the lock, "
-                "run a statement in its session before the acquire",
-            )
-        raise
 
 
 def postpone_mark(lease: LeaseBase) -> bool:
-    """Has the caller's transactions mark a finished job as done when they commit.
+    """Has the transactions that a job has used mark it as done when they commit.
 
     Returns False if there are none, or `until_commit` is off. The caller then marks the job itself.
     """
-    transactions = {*_join_used(lease), *find_open()} if lease._lock._options.until_commit else ()
-    lease._job = job = PendingJob(lease, len(transactions))
+    transactions = []
+    if is_enabled and lease._lock._options.until_commit:
+        for one in _callers.find_entered():
+            one.note_job(lease._hold.began)
+        transactions = [each for one in _find_keepers(lease) for each in one.find_counting()]
+    lease._job = job = PendingJob(lease, len(transactions := _of_this_process(transactions)))
     for transaction in transactions:
         transaction.add_job(job)
     return bool(transactions)
 
 
 def is_job_done(lease: LeaseBase) -> bool:
-    """Whether the job of this lease is done, or will be when the caller's transactions commit."""
+    """Whether the job of this lease is done, or will be when its transactions commit."""
     if (job := lease._job) is None:
         return lease._native.is_done
-    transactions = {*find_open(), *filter(None, [_find_lender(lease)])}
-    is_done = job.commits_left == sum(job in one.pending_jobs() for one in transactions)
-    if is_done:
+    if not job.is_undone:
         _excuse_loan(lease)
-    return is_done
+    return not job.is_undone
 
 
 def postpone_close(client: ClientBase, grace: float) -> bool:
@@ -496,7 +319,7 @@ def postpone_close(client: ClientBase, grace: float) -> bool:
     transactions = find_open()
     if not (transactions and client._native.has_leases()):
         return False
-    close = _PostponedClose(client, grace, len(transactions))
+    close = PostponedClose(client, grace, len(transactions))
     for transaction in transactions:
         transaction.closes.append(close)
     return True

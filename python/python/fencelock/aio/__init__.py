@@ -25,15 +25,10 @@ backend, fencelock cancels a task that loses its lease, even inside `CancelScope
 cancellation is delivered only once.
 """
 
-from typing import TYPE_CHECKING, NoReturn
+from typing import TYPE_CHECKING
 
+from fencelock._api import _own_api
 from fencelock._locked import current_async_lease as current_lease
-from fencelock.aio._fenced import Fenced, fenced
-from fencelock.aio._fenced_file import FencedFile
-from fencelock.aio.client import Client, connect
-from fencelock.aio.lease import Lease
-from fencelock.aio.lock import Lock
-from fencelock.aio.recipes import Election, Leases, Locks
 
 __all__ = [
     "Client",
@@ -49,15 +44,40 @@ __all__ = [
     "fenced",
 ]
 
-if not TYPE_CHECKING:  # Type checkers should report the attribute as missing.
+if TYPE_CHECKING:
+    from fencelock.aio._fenced import Fenced, fenced
+    from fencelock.aio._fenced_file import FencedFile
+    from fencelock.aio.client import Client, connect
+    from fencelock.aio.lease import Lease
+    from fencelock.aio.lock import Lock
+    from fencelock.aio.recipes import Election, Leases, Locks
+else:
+    _OWN_API = {
+        "Client": ".client",
+        "Election": ".recipes",
+        "Fenced": "._fenced",
+        "FencedFile": "._fenced_file",
+        "Lease": ".lease",
+        "Leases": ".recipes",
+        "Lock": ".lock",
+        "Locks": ".recipes",
+        "connect": ".client",
+        "fenced": "._fenced",
+    }
+    """The module of each name whose first use attaches the hooks, which drop-ins don't need."""
 
-    def __getattr__(name: str) -> NoReturn:
-        """Raises an error that says where to find the missing name.
+    def __getattr__(name: str) -> object:
+        """Imports a name at its first use.
 
         Raises:
-            AttributeError: Always.
+            AttributeError: The name is missing. The error says where to find it.
         """
+        if name in _OWN_API:
+            return _own_api.look_up(globals(), _OWN_API[name], name)
         advice = "it may be in fencelock"
         if name == "DistributedLock":
             advice = "write `async with client.lock(name)`"
         raise AttributeError(f"module 'fencelock.aio' has no attribute {name!r}; {advice}")
+
+    def __dir__() -> list[str]:
+        return sorted({*globals(), *__all__})

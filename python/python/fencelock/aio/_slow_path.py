@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-import functools
+from asyncio import CancelledError, _get_running_loop, current_task
 from typing import TYPE_CHECKING
 
 from fencelock._api import _streams
 from fencelock._scopes._tracking import CallerId, begin_scope, check_not_nested, this_thread
 from fencelock._slow_path import is_needed as is_needed
 from fencelock._transactions import _kept
+from fencelock._transactions._borrowing import Borrower
 from fencelock.aio._port import run_operation
-from fencelock.errors import WouldDeadlockError
+from fencelock.errors import AcquireTimeoutError, WouldDeadlockError
 
 if TYPE_CHECKING:
     from fencelock.aio.lease import Lease
@@ -23,14 +24,27 @@ async def acquire(lock: Lock, limit: float | None, caller_id: CallerId | None) -
         await lock._client._unchecked.run_async(lock._client, run_operation)
     if _streams.returned.get():
         _streams.make_way(lock)
-    if not _kept.finders:
+    if not _kept.is_enabled:
         return await _acquire_new(lock, limit, caller_id)
-    transactions, is_lent = _kept.find_open(), True
+    transactions = _kept.find_open()
     if (lease := _kept.lend(transactions, lock)) is None:
-        with _kept.waiting(transactions, lock, limit) as limit_inside:
-            wait = functools.partial(_acquire_new, lock, limit_inside, caller_id)
-            lease, is_lent = await _kept.wait_or_borrow(transactions, lock, wait)
-    if is_lent and caller_id is not None:
+        if limit is None and transactions:
+            limit = _kept.default_timeout(lock)
+        # trio's tasks and sets borrow only before their wait.
+        task = None if lock._others or _get_running_loop() is None else current_task()
+        borrower = None if task is None else Borrower(task, lock, transactions)
+        try:
+            return await _acquire_new(lock, limit, caller_id)
+        except CancelledError:
+            if borrower is None or (lease := borrower.take_loan()) is None:
+                raise
+        except AcquireTimeoutError as error:
+            _kept.add_advice(error, transactions, lock)
+            raise
+        finally:
+            if borrower is not None:
+                borrower.close()
+    if caller_id is not None:
         begin_scope(lease, caller_id)
     return lease
 
@@ -61,7 +75,7 @@ async def try_acquire(lock: Lock, within: float | None) -> Lease | None:
         await lock._client._unchecked.run_async(lock._client, run_operation)
     if _streams.returned.get():
         _streams.make_way(lock)
-    if _kept.finders and (lease := _kept.lend(_kept.find_open(), lock)) is not None:
+    if _kept.is_enabled and (lease := _kept.lend(_kept.find_open(), lock)) is not None:
         return lease
     native = await run_operation(lock._native.begin_try_acquire, within)
     return None if native is None else lock._wrap_lease(native, None)

@@ -7,7 +7,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Never, overload
 
 from fencelock import _native
-from fencelock._api import _servers
+from fencelock._api import _own_api, _servers
 from fencelock._api._base import ClientBase
 from fencelock._arguments import _hints
 from fencelock._arguments._options import (
@@ -123,6 +123,8 @@ def connect(
         >>> asyncio.run(main())
         Inspection(name='orders', holders=(), waiters=0)
     """
+    # The program may have imported this function from its module.
+    _own_api.attach_hooks()
     tls = tls_parts(
         tls_ca, tls_cert, tls_key, tls_server_name, tls_min_version, danger_accept_invalid_certs
     )

@@ -102,8 +102,8 @@ class Lease(LeaseBase):
     async def release(self) -> None:
         """Releases the lock. The first waiter gets it at once.
 
-        Inside a transaction of SQLAlchemy, the lease stays held until that ends, unless
-        the lock has `until_commit=False`.
+        If a transaction of Django or SQLAlchemy was used under the lock, the lease stays held until
+        that ends, unless the lock has `until_commit=False`.
 
         If the call is cancelled, the release continues in the background.
 
@@ -113,7 +113,7 @@ class Lease(LeaseBase):
             UnavailableError: The server did not confirm the release. It is retried in the
                 background until the lease ends.
         """
-        if _kept.finders and _kept.keep(self):
+        if _kept.is_enabled and _kept.keep(self):
             return
         try:
             if self._lock._options.linger is None or not self._native.hand_on():
@@ -220,7 +220,7 @@ class Lease(LeaseBase):
             self._is_streamed = False
             return
         try:
-            if _kept.finders and _kept.keep(self):
+            if _kept.is_enabled and _kept.keep(self):
                 return
             if not self._lock._options.confirm_release and release_without_waiting(self._native):
                 return

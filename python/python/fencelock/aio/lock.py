@@ -34,7 +34,7 @@ from fencelock._scopes._tracking import (
     this_thread,
 )
 from fencelock._scopes._work import Work, current_work
-from fencelock._transactions import _holds
+from fencelock._transactions import _holds, _kept
 from fencelock.aio import _slow_path, _unbounded
 from fencelock.aio._entering import Entering
 from fencelock.aio._port import current_task, run_operation
@@ -152,7 +152,7 @@ class Lock(LockBase[Lease]):
         if refused:
             _hints.reject_keywords("acquire()", self._name, refused, _hints.LOCK_ACQUIRE)
         limit = None if timeout is None else timeout_seconds(timeout)
-        request = _holds.begin_request() if _holds.is_enabled else None
+        request = _holds.begin_request() if _holds.follows_children else None
         return Entering(self._acquire_for(current_work(), request, limit))
 
     async def _acquire_for(
@@ -164,7 +164,7 @@ class Lock(LockBase[Lease]):
         """
         lease = await self._acquire(limit, None)
         lease._native.work = work
-        if request is not None and lease._hold is not None:
+        if request is not None:
             lease._hold.pass_to(request)
         return lease
 
@@ -226,6 +226,8 @@ class Lock(LockBase[Lease]):
 
     def _wrap_lease(self, native: _native.Lease, caller_id: CallerId | None) -> Lease:
         lease = Lease(native, self)
+        if _kept.is_enabled:
+            lease._hold = _holds.Hold(caller_id)
         if caller_id is not None:
             begin_scope(lease, caller_id)
         if self._on_lost is not None:

@@ -191,7 +191,7 @@ class Locks(LocksBase[Lock]):
         return Entering(self._acquire(timeout_seconds(timeout), current_work()))
 
     async def _acquire(self, limit: float | None, work: Work | None = None) -> Leases:
-        if _kept.finders:
+        if _kept.is_enabled:
             with _kept.lending(self._locks) as lent:
                 if lent:
                     rest = self._not_lent(lent)
@@ -210,7 +210,7 @@ class Locks(LocksBase[Lock]):
         Raises:
             FencelockError: The same errors as `Lock.try_acquire`.
         """
-        if _kept.finders:
+        if _kept.is_enabled:
             with _kept.lending(self._locks) as lent:
                 if lent:
                     rest = self._not_lent(lent)

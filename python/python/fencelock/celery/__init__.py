@@ -18,7 +18,7 @@ import celery
 from celery.exceptions import Ignore, Retry
 
 from fencelock import _native
-from fencelock._api import _servers
+from fencelock._api import _own_api, _servers
 from fencelock._arguments._deferred import refuse_deferred_work
 from fencelock._arguments._names import NameFormatter
 from fencelock._arguments._options import (
@@ -150,6 +150,10 @@ class LockedTask(celery.Task):  # type: ignore[misc]
         """
         super().__init__(*args, **kwargs)
         self._check_options()
+        self._attach_hooks()
+
+    def _attach_hooks(self) -> None:
+        _own_api.attach_hooks()
 
     @functools.cached_property
     def _parameters(self) -> inspect.Signature:

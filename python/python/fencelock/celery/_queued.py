@@ -37,6 +37,9 @@ class QueuedTask(LockedTask):
         lock._native = lock._native.for_drop_in(None, None, None, None)
         return lock
 
+    def _attach_hooks(self) -> None:
+        """Does nothing, as a drop-in leaves Django and SQLAlchemy alone."""
+
     def _takes_lock(self) -> bool:
         # The libraries take no lock in a direct call. Eager tasks are mostly tests, in which the
         # library's backend may be a mock or a file, so they lock only on an explicitly configured

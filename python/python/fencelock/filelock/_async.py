@@ -9,7 +9,9 @@ from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Executor
 from typing import Any, NoReturn, Self, cast
 
-from fencelock.aio import Client, Lease, Lock
+from fencelock.aio.client import Client
+from fencelock.aio.lease import Lease
+from fencelock.aio.lock import Lock
 from fencelock.errors import AcquireTimeoutError, FencelockError
 from fencelock.filelock import _holds
 from fencelock.filelock._base import UNSET, BaseFileLock, register_with_filelock
