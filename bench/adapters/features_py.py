@@ -218,7 +218,8 @@ def transaction(name: str, size: int) -> Operation:
         with Session(engine) as session:
             session.execute(text("INSERT INTO sale VALUES (1)"))
             for one in names:
-                run_pair(one)
+                with client.lock(one):
+                    session.connection()
             assert not is_checked or other.inspect(names[0]).holders, "the lock was not kept"
             session.commit()
 
