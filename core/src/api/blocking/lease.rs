@@ -165,7 +165,6 @@ impl Lease {
     /// the lock, so a renewed lease stays held, and a warning is logged. That of a waiting acquire is
     /// left to expire once its client waits for the lock, or the result reports the end of its work.
     #[doc(hidden)]
-    #[expect(clippy::must_use_candidate, reason = "only some bindings know of the work's end")]
     pub fn forget(&self) -> Option<crate::ForgottenLease> {
         self.0.handle.forget()
     }

@@ -132,7 +132,9 @@ impl Machine {
             IfForgotten::AwaitsSign { .. } => {
                 let waited_for = self.locks_waited_for(&entry.0);
                 self.leases.forgotten.insert(entry);
-                waited_for.iter().for_each(|lock| self.expire_blockers_of(lock));
+                for lock in waited_for {
+                    self.expire_blockers_of(&lock);
+                }
             }
             IfForgotten::Expires => self.expire_forgotten(id),
         }
@@ -196,7 +198,9 @@ impl Machine {
                         forgotten.extend((!member.has_handle).then_some(id));
                     }
                 }
-                forgotten.into_iter().for_each(|member| self.expire_forgotten(member));
+                for member in forgotten {
+                    self.expire_forgotten(member);
+                }
             }
             IfForgotten::Stays | IfForgotten::Expires => {}
         }

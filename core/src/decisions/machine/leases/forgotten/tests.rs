@@ -72,7 +72,9 @@ fn a_wait_that_could_never_end_stops_the_renewal_in_either_order() {
                 stage.begin_wait(&lock("a", wanted.clone()));
                 assert!(stage.left_to_expire().is_empty(), "the program has the leases");
             }
-            leases.iter().for_each(|&lease| stage.forget(lease));
+            for lease in leases {
+                stage.forget(lease);
+            }
             if !waits_first {
                 assert!(stage.left_to_expire().is_empty(), "no caller waits");
                 stage.begin_wait(&lock("a", wanted.clone()));
@@ -125,7 +127,9 @@ fn a_sign_for_one_lease_goes_for_its_set_once_each_is_forgotten() {
     let first = stage.lease(&set_of(&[exclusive(), exclusive(), exclusive()]));
     let [second, third] = [(); 2].map(|()| stage.machine.take_other(first).unwrap());
     let alone = stage.lease(&lock("a", exclusive()));
-    [first, second, alone].into_iter().for_each(|lease| stage.forget(lease));
+    for lease in [first, second, alone] {
+        stage.forget(lease);
+    }
     stage.begin_wait(&lock("0001", exclusive()));
     assert_eq!(stage.left_to_expire(), ["0000", "0001"]);
     stage.forget(third);
