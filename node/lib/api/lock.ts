@@ -206,7 +206,8 @@ export class Lock {
         if (check !== undefined) {
             return check.then(() => this.#waitInQueue(timeout, signal, checked));
         }
-        const lease = this.#takeLingering();
+        // The engine takes this shortcut for an acquire that would wait.
+        const lease = timeout === 0 ? null : this.#takeLingering();
         if (lease) {
             return Promise.resolve(lease);
         }
