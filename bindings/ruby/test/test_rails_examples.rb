@@ -47,7 +47,7 @@ class TestRailsExamples < ActiveSupport::TestCase
   def test_the_recipes_for_leaders_and_passing_work_inside_a_transaction
     client = Fencelock.client
     Order.transaction do
-      assert_equal 1, Array.new(2) { client.election("leader").campaign(&:fence) }.uniq.size
+      assert_equal 1, Array.new(2) { client.election("leader").campaign { Order.count && _1.fence } }.uniq.size
       text = client.lock("passed").synchronize(&:detach)
       client.adopt(text) { |lease| assert_predicate lease, :held? }
     end

@@ -40,6 +40,8 @@ class TestTransactions < Minitest::Test
 
   def write(name = "a", **options) = @client.lock(name, **options).synchronize { Row.create!(test: @id) }
 
+  def read(model = Row) = model.connection_pool.with_connection { |own| own.select_value("SELECT 1") }
+
   def rows = elsewhere { Row.where(test: @id).count }
 
   def roll_back(model = Row) = model.transaction(requires_new: true) { yield.then { raise ActiveRecord::Rollback } }
@@ -78,10 +80,107 @@ class TestTransactions < Minitest::Test
     assert_equal [false, 2], [@was_taken, rows]
   end
 
+  def test_a_transaction_keeps_only_the_locks_under_which_it_was_used
+    lease = @client.lock("before").acquire
+    Row.transaction do
+      lease.release
+      write("written")
+      @client.lock("unused").synchronize { elsewhere { read } }
+      @client.lock_all("x", "y").with_locks { nil }
+      @client.lock("read").synchronize { read }
+      @client.lock("written").synchronize { nil }
+      @client.lock("hook").synchronize { after_commit { nil } }
+      assert_equal %w[hook read written], @other.list.map(&:name).sort
+    end
+  end
+
+  def test_a_raw_connection_counts_as_used
+    Row.transaction do
+      raw = connection.raw_connection
+      @client.lock("a").synchronize { raw.exec("SELECT 1") }
+      assert_predicate self, :taken?
+    end
+  end
+
+  def test_a_database_that_was_not_used_neither_keeps_nor_checks_a_lease
+    OtherDatabase.transaction do
+      read(OtherDatabase)
+      Row.transaction { write }
+      refute_predicate self, :taken?
+      assert_raises(Fencelock::LockLostError) { @client.lock("a").synchronize { @other.force_release("a") } }
+    end
+  end
+
+  def test_a_read_only_transaction_keeps_nothing
+    look = -> { @client.lock("a").synchronize { read }.then { taken? } }
+    refute(ActiveRecord::Base.while_preventing_writes { Row.transaction { look.call } })
+    refute(Row.transaction { connection.execute("SET TRANSACTION READ ONLY").then { look.call } })
+    assert(Row.transaction { ActiveRecord::Base.while_preventing_writes { look.call } }, "it may write afterwards")
+  end
+
+  def test_a_lock_covers_the_callbacks_of_a_transaction_inside_its_block
+    seen = []
+    look = -> { seen << [taken?, taken?("b")] }
+    fences = []
+    borrow = -> { @client.lock("a").synchronize(timeout: 0) { |lease| fences << lease.fence } }
+    Row.transaction do
+      Entry.create!(hooks: {after_commit: borrow})
+      @client.lock("a").synchronize do |lease|
+        fences << lease.fence
+        Row.transaction(requires_new: true) { Entry.create!(hooks: {after_commit: look}) }
+      end
+      @client.lock("b").synchronize { read && after_commit { nil } }
+      Entry.create!(hooks: {after_commit: look})
+      @client.close
+    end
+    assert_equal [[true, false], [false, false]], seen
+    assert_equal [fences.first] * 2, fences
+  end
+
+  def test_a_covering_lock_is_free_after_a_failed_callback_or_a_rollback
+    save = ->(hooks) { @client.lock("a").synchronize { Entry.create!(hooks:) } }
+    assert_raises(ZeroDivisionError) { Row.transaction { save.call(after_commit: -> { 1 / 0 }) } }
+    refute_predicate self, :taken?
+    roll_back { save.call(after_rollback: -> { @was_taken = taken? }) }
+    assert_same false, @was_taken
+    Row.transaction { roll_back { save.call({}) } }
+    refute_predicate self, :taken?
+  end
+
+  if ActiveRecord.respond_to?(:after_all_transactions_commit)
+    def test_a_lock_covers_a_block_that_waits_for_another_database
+      seen = []
+      look = -> { ActiveRecord.after_all_transactions_commit { seen << taken? } }
+      OtherDatabase.transaction do
+        @client.lock("a").synchronize { Row.transaction { read && look.call } }
+        look.call
+      end
+      assert_equal [true, false], seen
+    end
+  end
+
+  # The core's tests await the 30 s after which an idle transaction loses its leases.
+  def test_the_statements_after_a_failed_block_are_reported
+    reports = []
+    trace = TracePoint.new(:call) do |call|
+      reports << :failure if call.method_id == :note_failed_block
+      reports << call.binding.local_variable_get(:is_busy) if call.method_id == :note_transaction_activity
+    end
+    trace.enable do
+      [@client.lock("a").method(:synchronize), @client.lock_all("a").method(:with_locks)].each do |block|
+        Row.transaction do
+          block.call { read }.then { read }
+          assert_raises(ZeroDivisionError) { block.call { read / 0 } }.then { read }
+        end
+      end
+    end
+    assert_equal [:failure, true, false, true, false] * 2, reports, "the second statement is the COMMIT"
+  end
+
   def test_an_early_exit_keeps_the_locks
     Row.transaction do
-      @client.lock("a").synchronize { break }
-      @client.lock_all("b", "c").with_locks { break }
+      @client.lock("a").synchronize { break read }
+      @client.lock_all("b", "c").with_locks { break read }
       assert(%w[a b c].all? { |name| taken?(name) })
     end
     assert_empty @other.list
@@ -93,7 +192,7 @@ class TestTransactions < Minitest::Test
       refute_predicate self, :taken?
       Row.transaction { write && assert_predicate(self, :taken?) }
       refute_predicate self, :taken?
-      assert_equal([true, false], Array.new(2) { Row.transaction { @client.once("j", "1") { nil } } })
+      assert_equal([true, false], Array.new(2) { Row.transaction { @client.once("j", "1") { read } } })
     end
   end
 
@@ -117,7 +216,7 @@ class TestTransactions < Minitest::Test
 
   def test_a_lock_lasts_until_the_last_database_has_committed
     OtherDatabase.transaction do
-      Row.transaction { write }
+      Row.transaction { @client.lock("a").synchronize { read && read(OtherDatabase) } }
       assert_predicate self, :taken?
       @client.close
       write
@@ -127,7 +226,7 @@ class TestTransactions < Minitest::Test
   end
 
   def test_a_job_is_done_only_if_all_databases_have_committed
-    job = -> { Row.transaction { @client.once("j", "1") { nil } } }
+    job = -> { Row.transaction { @client.once("j", "1") { read && read(OtherDatabase) } } }
     roll_back(OtherDatabase) { assert job.call }
     OtherDatabase.transaction { assert_equal [true, false], [job.call, job.call] }
     refute job.call
@@ -154,7 +253,7 @@ class TestTransactions < Minitest::Test
   def test_a_commit_that_rolls_back_leaves_the_job_undone
     job = lambda do
       Row.transaction do
-        assert @client.once("j", "1") { nil }
+        assert @client.once("j", "1") { read && read(OtherDatabase) }
         assert_raises(ActiveRecord::StatementInvalid) { connection.execute("SELECT 1 / 0") }
       end
     end
@@ -224,7 +323,8 @@ class TestTransactions < Minitest::Test
 
   def test_a_fiber_is_inside_the_transaction_that_it_can_use
     Row.transaction do
-      Fiber.new { @client.lock("a").synchronize { nil } }.resume
+      lease = @client.lock("a").acquire.tap { read }
+      Fiber.new { lease.release }.resume
       # In Rails 6.1, the connection's lock shuts all other fibers out.
       assert_equal ActiveRecord::VERSION::MAJOR >= 7, taken?
     end
@@ -255,8 +355,8 @@ class TestTransactions < Minitest::Test
   def test_the_end_of_a_block_leaves_a_later_acquire_alone
     later = []
     Row.transaction do
-      @client.lock("a").synchronize { |lease| lease.release.then { later << @client.lock("a").acquire } }
-      @client.lock_all("b", "c").synchronize { |b, _| b.release.then { later << @client.lock("b").acquire } }
+      @client.lock("a").synchronize { |lease| read && lease.release.then { later << @client.lock("a").acquire } }
+      @client.lock_all("b", "c").synchronize { |b, _| read && b.release.then { later << @client.lock("b").acquire } }
     end
     assert_equal %w[a b], @other.list.map(&:name)
     later.each(&:release)
@@ -265,6 +365,7 @@ class TestTransactions < Minitest::Test
   def test_a_set_releases_only_the_members_with_until_commit_off
     Row.transaction do
       leases = @client.lock_all("a", @client.lock("b", until_commit: false)).acquire
+      read
       leases.release
       assert_equal %w[a], @other.list.map(&:name)
       assert_raises(Fencelock::NotHeldError) { leases.release }
@@ -289,7 +390,9 @@ class TestTransactions < Minitest::Test
     assert_raises(Fencelock::LockLostError) do
       Row.transaction do
         error = assert_raises(Fencelock::LockLostError) do
-          @client.lock_all("a", "b").with_locks { |leases| @other.force_release("b") && eventually { !leases.held? } }
+          @client.lock_all("a", "b").with_locks do |leases|
+            read && @other.force_release("b") && eventually { !leases.held? }
+          end
         end
         assert_equal ["b", true], [error.lock, taken?]
       end
@@ -305,7 +408,7 @@ class TestTransactions < Minitest::Test
   end
 
   def test_a_drop_in_is_not_kept
-    Row.transaction { @client.lock("a").for_drop_in.synchronize { nil }.then { refute_predicate self, :taken? } }
+    Row.transaction { @client.lock("a").for_drop_in.synchronize { read }.then { refute_predicate self, :taken? } }
   end
 
   def test_an_acquire_clears_the_query_cache
@@ -346,13 +449,29 @@ class TestTransactions < Minitest::Test
     RUBY
   end
 
+  def test_a_lease_from_before_active_record_was_loaded_is_kept
+    assert_equal "true\n", run_ruby(<<~RUBY)
+      require "fencelock"
+      lease = Fencelock.connect("memory:").lock("a").acquire
+      require "active_record"
+      ActiveRecord::Base.establish_connection(#{Servers.url("postgres").inspect})
+      ActiveRecord::Base.transaction do
+        ActiveRecord::Base.connection.select_value("SELECT 1")
+        lease.release
+        p lease.held?
+      end
+    RUBY
+  end
+
   def test_fencelock_can_be_required_inside_a_transaction
     assert_equal "true\nfalse\n", run_ruby(<<~RUBY)
       require "active_record"
       ActiveRecord::Base.establish_connection(#{Servers.url("postgres").inspect})
       lease = ActiveRecord::Base.transaction do
         require "fencelock"
-        Fencelock.connect("memory:").lock("a").synchronize(&:itself).tap { |kept| p kept.held? }
+        Fencelock.connect("memory:").lock("a").synchronize do |held|
+          ActiveRecord::Base.connection.select_value("SELECT 1") && held
+        end.tap { |kept| p kept.held? }
       end
       p lease.held?
     RUBY

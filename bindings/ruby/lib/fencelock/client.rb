@@ -113,6 +113,8 @@ module Fencelock
       @store = store
       @credentials = credentials
       @events = Events.new(handle)
+      # Install the hooks before the first acquire, so that they see whether its transaction has begun as read-only.
+      Transactions::Hooks.install
       ObjectSpace.define_finalizer(self, self.class.finalizer(handle, @events, credentials))
     end
 

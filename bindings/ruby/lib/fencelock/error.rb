@@ -119,7 +119,8 @@ module Fencelock
   def self.loss(number) = LOSSES[number]
 
   # Yields. If `return`, `break` or `throw` leaves the block, it raises the known loss of any of the leases. It does not
-  # ask the server, as older versions of Timeout end a block by `throw`, and must not wait.
+  # ask the server, as older versions of Timeout end a block by `throw`, and must not wait. After an exception, it
+  # tells the leases that their block has failed.
   # @api private
   def self.checking_early_exit(leases)
     result = yield
@@ -127,6 +128,7 @@ module Fencelock
     result
   rescue Exception # rubocop:disable Lint/RescueException
     has_ended = true
+    leases.each(&:note_failure)
     raise
   ensure
     leases.each(&:raise_loss) unless has_ended || Thread.current.status == "aborting"

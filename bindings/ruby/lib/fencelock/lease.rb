@@ -24,7 +24,8 @@ module Fencelock
     # later acquire in that transaction gets the same lease again, which is a *loan*. `is_kept` tells whether the lease
     # is kept now, and `loans` counts the loans. They are in an object of their own, as a program may freeze the lease.
     # `run` is the Run that has acquired the lease, which the finalizer needs.
-    Custody = Struct.new(:is_kept, :loans, :run)
+    # `taken_at` and `has_failed` describe the latest acquire or loan.
+    Custody = Struct.new(:is_kept, :loans, :taken_at, :has_failed, :run)
     private_constant :Custody
 
     # The lock's name, without the client's prefix.
@@ -41,7 +42,7 @@ module Fencelock
       @name = lock.name
       # The finalizer shares this array, as it must not refer to the lease itself.
       @handle_box = [handle]
-      @custody = Custody.new(false, 0)
+      @custody = Custody.new(false, 0, Transactions::Usage.now, false)
       @fence = fence
       @waited = Native.query(:fencelock_lease_waited_us, handle) / 1e6
       @loss_callbacks = nil
@@ -181,8 +182,8 @@ module Fencelock
       end
     end
 
-    # Releases the lock. The first waiter gets it at once. Inside a transaction of Active Record, the lease stays held
-    # until that transaction ends, unless the lock has `until_commit` off.
+    # Releases the lock. The first waiter gets it at once. A transaction of Active Record that was used under the lock
+    # keeps the lease until it ends, unless the lock has `until_commit` off.
     #
     # Raises {LockLostError} if the lease was lost before, and {NotHeldError} if it was released before. Raises
     # {UnavailableError} if the server did not confirm the release, which is retried in the background.
@@ -223,8 +224,21 @@ module Fencelock
     def lend
       @custody.is_kept = false
       @custody.loans += 1
+      @custody.taken_at = Transactions::Usage.now
+      @custody.has_failed = false
       self
     end
+
+    # When the program has last acquired the lease, by the clock of {Transactions::Usage}.
+    # @api private
+    def taken_at = @custody.taken_at
+
+    # Notes that the lease's block has raised.
+    # @api private
+    def note_failure = @custody.has_failed = true
+
+    # @api private
+    def failed? = @custody.has_failed
 
     # How often a transaction has lent the lease to a later acquire. A block such as that of {Lock#synchronize} notes
     # the count at its start. If the count has changed at its end, the lease belongs to a later acquire.

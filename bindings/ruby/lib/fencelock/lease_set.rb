@@ -37,6 +37,8 @@ module Fencelock
 
     def raise_loss = (check if lost_reason)
 
+    def note_failure = @members.each(&:note_failure)
+
     def watch(block)
       Thread.handle_interrupt(UNINTERRUPTED) do
         number = @events.number

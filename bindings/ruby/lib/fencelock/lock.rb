@@ -105,9 +105,10 @@ module Fencelock
     # Thread#raise and Thread#kill end the wait, and leave the queue. A recovery pause of Redis can add up to 1.2 s to
     # the timeout, once.
     #
-    # Inside a transaction of Active Record, the lock stays held until that transaction ends, and nil is a timeout of
-    # 20 s. The same transaction gets the same lease again at once, or a {WouldDeadlockError} if that lease can't serve
-    # the request. Its commit raises {LockLostError} if the lease has ended. Every acquire clears the query cache.
+    # Inside a transaction of Active Record, nil is a timeout of 20 s. If the block uses the transaction, the lock stays
+    # held until its end, and for the `after_commit` callbacks of the records that the block has saved. The same
+    # transaction gets the same lease again at once, or a {WouldDeadlockError} if that lease can't serve the request.
+    # Its commit raises {LockLostError} if the lease has ended. Every acquire clears the query cache.
     #
     # Raises {AcquireTimeoutError}, {WouldDeadlockError}, {UnavailableError}, {DeniedError}, {ClosedError} or
     # {InvalidArgumentError} without running the block. Raises {LockLostError} after the block if the lease was lost

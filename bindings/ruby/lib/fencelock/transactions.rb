@@ -1,20 +1,25 @@
 # frozen_string_literal: true
 
 require_relative "transactions/databases"
+require_relative "transactions/hook_marker"
 require_relative "transactions/hooks"
 require_relative "transactions/keeper"
 require_relative "transactions/orphans"
+require_relative "transactions/usage"
 
 module Fencelock
   # The transactions of Active Record that a caller is inside, at most one for each database. A lease that is released
-  # inside them is *kept*: it stays held until the last one ends. A later acquire of that lock inside them is *lent* the
-  # same lease. The C library decides which leases are kept and lent.
+  # inside them is *kept* by those that were used under it: it stays held until the last of these ends. A later acquire
+  # of that lock inside them is *lent* the same lease. The C library decides which leases are kept and lent.
   # @api private
   class Transactions
-    # Returns the caller's transactions; nil if it has none.
+    # Returns the caller's transactions; nil if it has none. One that has committed counts while it keeps a lease for
+    # its `after_commit` callbacks.
     def self.current
+      return unless Hooks.install
+
       found = Databases.open_transactions
-      new(found) if found&.any?
+      new(found) if found.any? || Keeper.in_callbacks.any?
     end
 
     # `transactions` has the outermost joinable transaction of each database.
@@ -25,12 +30,14 @@ module Fencelock
     # Asks the transactions to keep a lease, in place of its release. Returns whether a transaction keeps it.
     def keep(lease)
       handle = Native.signed(lease.handle)
-      keepers = start_keepers
-      keepers.each { |keeper| keeper.leases[handle] = lease }
-      return true if Fencelock.call_uniffi { FencelockCalls.keep_lease(keepers.map(&:number), handle) }
-
-      keepers.each { |keeper| keeper.leases.delete(handle) }
-      false
+      used = start_keepers(@transactions.select { |each| Usage.of(each.connection).used_since?(lease.taken_at) })
+      numbers = used.flat_map { |keeper| keeper.offer(handle, lease) }
+      unless Fencelock.call_uniffi { FencelockCalls.keep_lease(numbers, handle) }
+        used.each { |keeper| keeper.leases.delete(handle) }
+        return false
+      end
+      keeping(lease).each { |transaction| Keeper.of(transaction).note_failure } if lease.failed?
+      true
     end
 
     # Appends a kept lease of the lock to `leases`, if one can take the place of an acquire. Returns the timeout, in
@@ -38,7 +45,7 @@ module Fencelock
     def lend(leases, client, name, options)
       Thread.handle_interrupt(UNINTERRUPTED) do
         lock = [client.handle, name, Native.signed(options.handle)]
-        found = Fencelock.call_uniffi { FencelockCalls.acquire_in_transaction(keepers.map(&:number), *lock) }
+        found = Fencelock.call_uniffi { FencelockCalls.acquire_in_transaction(numbers, *lock) }
         leases << keepers.filter_map { |keeper| keeper.leases[found.lease] }.first.lend if found.lease
         found.default_timeout&.fdiv(1000)
       end
@@ -49,15 +56,18 @@ module Fencelock
     def explaining_timeout
       yield
     rescue AcquireTimeoutError => e
-      raise e, e.message + FencelockCalls.transaction_timeout_note(keepers.map(&:number)), cause: e.cause
+      raise e, e.message + FencelockCalls.transaction_timeout_note(numbers), cause: e.cause
     end
 
-    # Marks the job of a kept lease as done when all transactions have committed, unless a savepoint that is open now
-    # rolls back.
+    # Marks the job of a kept lease as done when the transactions that keep it have committed, unless a savepoint that
+    # is open now rolls back.
     def mark_done_at_commit(lease)
-      savepoints = @transactions.map { |transaction| transaction.connection.current_transaction }
-      states = (@transactions | savepoints).map(&:state)
-      keepers.each { |keeper| keeper.jobs[lease] = states }
+      transactions = keeping(lease)
+      return lease.mark_done if transactions.empty?
+
+      savepoints = transactions.map { |transaction| transaction.connection.current_transaction }
+      states = (transactions | savepoints).map(&:state)
+      transactions.each { |transaction| Keeper.of(transaction).jobs[lease] = states }
     end
 
     # Whether the job of this lease has run inside these transactions, and was not rolled back.
@@ -65,15 +75,19 @@ module Fencelock
 
     # Calls the block after the last of the transactions has ended and released its locks.
     def after_end(&block)
-      keepers = start_keepers
+      keepers = start_keepers(@transactions) + Keeper.in_callbacks
       keepers.each { |keeper| keeper.postponed << -> { block.call if keepers.all?(&:ended?) } }
     end
 
     private
 
-    def keepers = @transactions.filter_map { |transaction| Keeper.of(transaction) }
+    def keepers = @transactions.filter_map { |transaction| Keeper.of(transaction) } + Keeper.in_callbacks
 
-    def start_keepers = @transactions.map { |transaction| Keeper.of(transaction) || Keeper.start(transaction) }
+    def numbers = keepers.flat_map(&:numbers)
+
+    def keeping(lease) = @transactions.select { |each| Keeper.of(each)&.leases&.key?(Native.signed(lease.handle)) }
+
+    def start_keepers(transactions) = transactions.map { |each| Keeper.of(each) || Keeper.start(each) }
   end
   private_constant :Transactions
 end

@@ -7,9 +7,11 @@ module Fencelock
     # @api private
     module Databases
       class << self
-        # Returns the caller's outermost joinable transaction in each database; nil without Active Record.
+        def loaded? = defined?(::ActiveRecord::Base) && !::ActiveRecord.autoload?(:Base)
+
+        # Returns the caller's outermost joinable transaction in each database.
         def open_transactions
-          pools&.filter_map { |pool| own_connection(pool)&.then { |own| outermost(own.transaction_manager) } }
+          pools.filter_map { |pool| own_connection(pool)&.then { |own| outermost(own.transaction_manager) } }
         end
 
         # Returns the first joinable transaction of a connection. Those that wrap Rails' tests are not joinable.
@@ -27,13 +29,13 @@ module Fencelock
         # Makes the caller's next queries reach the databases, so that they see the writes of a lock's last holder.
         def clear_query_caches
           # Before Rails 7.2, the cache belongs to the connection.
-          pools&.each { |pool| (pool.respond_to?(:clear_query_cache) ? pool : own_connection(pool))&.clear_query_cache }
+          pools.each { |pool| (pool.respond_to?(:clear_query_cache) ? pool : own_connection(pool))&.clear_query_cache }
         end
 
         private
 
         def pools
-          return unless defined?(::ActiveRecord::Base) && !::ActiveRecord.autoload?(:Base)
+          return [] unless loaded?
 
           handler = ::ActiveRecord::Base.connection_handler
           return handler.each_connection_pool.to_a if handler.respond_to?(:each_connection_pool)

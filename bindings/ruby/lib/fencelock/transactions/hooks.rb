@@ -2,19 +2,62 @@
 
 module Fencelock
   class Transactions
-    # Reports the end of a transaction to its {Keeper}. Active Record's own callbacks can't do that, as they run in the
-    # order of their registration. The check of the leases must follow the program's `before_commit` callbacks, and
-    # their release must precede its `after_commit` callbacks.
+    # Reports the use of a connection to its {Usage}, and the end of a transaction to its {Keeper}. Active Record's own
+    # callbacks can't do that, as they run in the order of their registration. The check of the leases must follow the
+    # program's `before_commit` callbacks, and their release must precede its `after_commit` callbacks.
     # @api private
     module Hooks
-      # Installs the hooks when the first transaction needs them. They also apply to transactions that are open.
-      def self.install
-        adapters = ::ActiveRecord::ConnectionAdapters
-        return if adapters::AbstractAdapter < Connection
+      @installed_at = nil
 
-        # Savepoints need the hooks, too: inside a test's transaction, the program's outermost one is a savepoint.
-        [adapters::RealTransaction, adapters::SavepointTransaction].each { |kind| kind.prepend(Transaction) }
-        adapters::AbstractAdapter.prepend(Connection)
+      class << self
+        # The {Usage.now} from which on the hooks have seen everything.
+        attr_reader :installed_at
+
+        # Installs the hooks, which also apply to transactions that are open. Returns nil without Active Record.
+        def install = @installed_at || (prepend_all(::ActiveRecord::ConnectionAdapters) if Databases.loaded?)
+
+        private
+
+        def prepend_all(adapters)
+          adapters::AbstractAdapter.prepend(Connection)
+          adapters::TransactionManager.prepend(Manager)
+          adapters::Transaction.prepend(Records)
+          adapters::Transaction.prepend(Callbacks) if adapters::Transaction.method_defined?(:after_commit)
+          # Savepoints need the hooks, too: inside a test's transaction, the program's outermost one is a savepoint.
+          [adapters::RealTransaction, adapters::SavepointTransaction].each { |kind| kind.prepend(Transaction) }
+          @installed_at = Usage.now
+        end
+      end
+
+      # Notes the records that have callbacks, or a write that waits for the commit.
+      module Records
+        def add_record(record, is_finalized = true) # rubocop:disable Style/OptionalBooleanParameter
+          Usage.of(connection).note_record if is_finalized
+          super
+        end
+      end
+
+      # Notes the blocks that wait for the end of a transaction, since Rails 7.2.
+      module Callbacks
+        def before_commit(...) = super.tap { Usage.of(connection).note_callback }
+
+        def after_commit(...) = super.tap { Usage.of(connection).note_callback }
+      end
+
+      # Extends the stack of a connection's transactions.
+      module Manager
+        def begin_transaction(...)
+          Usage.note_begin
+          super.tap { |transaction| Usage.of(transaction.connection).note_transaction(transaction) }
+        end
+
+        # Releases the locks that were kept for the `after_commit` callbacks, if an error has ended those early.
+        def commit_transaction
+          transaction = current_transaction
+          super
+        ensure
+          Keeper.of(transaction)&.then { |keeper| keeper.finish if transaction.state.completed? }
+        end
       end
 
       # Extends Active Record's transactions.
@@ -42,7 +85,11 @@ module Fencelock
             # If the commit was stopped, as by a lost lease, roll back here. Active Record itself would not after
             # `commit_transaction` or a `throw`. The rollback also waits for an interrupted COMMIT, which must not take
             # effect after the locks are released.
-            state.completed? || has_database_failed ? keeper.finish : connection.rollback_transaction(self)
+            if state.committed?
+              keeper.finish_commit
+            else
+              state.completed? || has_database_failed ? keeper.finish : connection.rollback_transaction(self)
+            end
           end
         end
 
@@ -62,6 +109,11 @@ module Fencelock
 
       # Extends Active Record's connections.
       module Connection
+        def transaction(...)
+          Usage.note_begin
+          super
+        end
+
         # Releases the locks of a transaction that a disconnect, a reconnect or a reset drops without any callback.
         def reset_transaction(...)
           manager = transaction_manager
@@ -70,6 +122,12 @@ module Fencelock
           dropped = manager && !manager.equal?(transaction_manager) && Databases.outermost(manager)
           Keeper.of(dropped)&.finish if dropped
         end
+
+        private
+
+        # Every statement passes through this method. Its notification can't serve, as programs unsubscribe all
+        # listeners of it to silence the log.
+        def log(sql, *, **) = Usage.of(self).running(sql) { super }
       end
     end
   end

@@ -3,21 +3,25 @@
 module Fencelock
   class Transactions
     # Holds the leases of one transaction of Active Record, from the first release inside it until its end.
+    #
+    # A lock *covers* the `after_commit` callbacks that were registered under it, if a transaction has begun under it.
+    # Without the outer transaction, they would have run before its release. A second transaction of the C library
+    # keeps such a lease until the last covered callback has run.
     # @api private
     class Keeper
       # Returns the keeper of a transaction; nil if it has none.
       def self.of(transaction) = transaction.instance_variable_get(:@fencelock_keeper)
 
+      # The keepers of this fiber's committed transactions that still hold leases for callbacks.
+      def self.in_callbacks = (Thread.current[:fencelock_in_callbacks] ||= []).tap { |all| all.reject!(&:ended?) }
+
       def self.start(transaction)
-        Hooks.install
         Thread.handle_interrupt(UNINTERRUPTED) do
           keeper = Orphans.watch { new(transaction.connection) }
           transaction.instance_variable_set(:@fencelock_keeper, keeper)
         end
       end
 
-      # The number of the transaction in the C library.
-      attr_reader :number
       # The kept leases by their handles.
       attr_reader :leases
       # For the lease of each finished `once` or `every` job, the states of the transactions and savepoints that have to
@@ -30,13 +34,45 @@ module Fencelock
         @connection = connection
         @owner = connection.owner
         @thread = Thread.current
+        @usage = Usage.of(connection)
         @number = FencelockCalls.begin_transaction
+        @number_for_callbacks = nil
+        @running_statements = 0
         @leases = {}
         @jobs = {}
         @postponed = []
       end
 
-      def ended? = @has_ended
+      # The numbers of the transactions in the C library that have not ended.
+      def numbers = [@number, @number_for_callbacks].compact
+
+      def ended? = numbers.empty?
+
+      # Prepares to keep a lease. Returns the numbers of the transactions that have to keep it.
+      def offer(handle, lease)
+        @leases[handle] = lease
+        has_callback = @usage.callback_since?(lease.taken_at)
+        is_covering = (has_callback || @usage.record_since?(lease.taken_at)) && Usage.begun_since?(lease.taken_at)
+        return [*@number] unless is_covering && @number
+
+        @covers_callback ||= has_callback
+        mark_last_covered
+        [@number, @number_for_callbacks ||= FencelockCalls.begin_transaction]
+      end
+
+      # Reports that a lock's block has raised. The C library then needs to know when the transaction is idle.
+      def note_failure
+        FencelockCalls.note_failed_block(numbers)
+        @usage.failed_keeper = self
+      end
+
+      # Runs a statement after {#note_failure}. Statements nest if one has to create a savepoint first.
+      def busy
+        note_activity(+1)
+        yield
+      ensure
+        note_activity(-1)
+      end
 
       # Whether nobody can end the transaction: its thread or fiber has died, or has returned the connection.
       def orphaned? = !(@thread.alive? && @owner&.alive? && @connection.owner.equal?(@owner))
@@ -51,7 +87,7 @@ module Fencelock
 
       # Asks the servers to confirm the kept leases before a commit. Raises {LockLostError} if one has ended.
       def check
-        return Fencelock.call_uniffi { FencelockCalls.check_transaction(@number) } unless @has_ended
+        return Fencelock.call_uniffi { FencelockCalls.check_transaction(@number) } if @number
 
         name = @leases.each_value.first&.name or return
         raise Fencelock.error(LockLostError, "lock #{name.inspect} was released before the commit, as its " \
@@ -61,17 +97,47 @@ module Fencelock
       # Marks the committed jobs as done, releases the locks, and runs the postponed calls. It raises no failure of
       # these, as the commit has already decided the result. A second call does nothing.
       def finish
-        return if @has_ended
-
         begin
-          @jobs.each { |lease, states| mark_done(lease) if states.all?(&:committed?) }
+          end_transaction
         ensure
-          release
+          release { @number_for_callbacks.tap { @number_for_callbacks = nil } } if @number_for_callbacks
         end
         @postponed.shift.call while @postponed.any?
       end
 
+      # As {#finish}, but leaves the locks held that cover callbacks.
+      def finish_commit
+        return finish unless @number_for_callbacks
+
+        Keeper.in_callbacks << self
+        end_transaction
+      end
+
       private
+
+      def note_activity(change)
+        @running_statements += change
+        numbers.each { |number| FencelockCalls.note_transaction_activity(number, @running_statements.positive?) }
+      end
+
+      # Arranges for {#finish} after the callbacks that are registered so far, unless this is called again. Active
+      # Record runs the callbacks of all records first, and then the blocks.
+      def mark_last_covered
+        mark = @last_mark = Object.new
+        ending = -> { finish if mark.equal?(@last_mark) }
+        current = @connection.current_transaction
+        @covers_callback ? current.after_commit(&ending) : current.add_record(HookMarker.new(&ending))
+      end
+
+      def end_transaction
+        return unless @number
+
+        begin
+          @jobs.each { |lease, states| mark_done(lease) if states.all?(&:committed?) }
+        ensure
+          release { @number.tap { @number = nil } }
+        end
+      end
 
       def mark_done(lease)
         lease.mark_done
@@ -80,13 +146,15 @@ module Fencelock
         Fencelock.logger.warn(LogMessage.new(text, text, {lock: lease.name}))
       end
 
+      # Ends the transaction of the C library whose number the block takes, and releases its leases.
       def release
         set = nil
         Thread.handle_interrupt(UNINTERRUPTED) do
-          @has_ended = true
-          free = FencelockCalls.end_transaction(@number).map { |handle| @leases.fetch(handle) }
+          number = yield or next
+          @usage.failed_keeper = nil
+          free = FencelockCalls.end_transaction(number).map { |handle| @leases.fetch(handle) }
           set = LeaseSet.new(free) if free.any?
-          Orphans.forget(self)
+          Orphans.forget(self) if ended?
         end
         set&.release_now
       rescue Error => e

@@ -1,0 +1,85 @@
+# frozen_string_literal: true
+
+module Fencelock
+  class Transactions
+    # Records when a connection of Active Record was last used, so that a transaction keeps only the locks under which
+    # it has worked. All times are those of {.now}.
+    # @api private
+    class Usage
+      READ_ONLY = /\ASET\s+TRANSACTION\b[\w\s,]*\bREAD\s+ONLY\b/i
+
+      class << self
+        def now = Process.clock_gettime(Process::CLOCK_MONOTONIC, :nanosecond)
+
+        def of(connection)
+          connection.instance_variable_get(:@fencelock_usage) ||
+            connection.instance_variable_set(:@fencelock_usage, new(connection))
+        end
+
+        # Notes that this thread begins a transaction, or joins an open one as `transaction` and `save` do.
+        def note_begin = Thread.current.thread_variable_set(:fencelock_begun_at, now)
+
+        def begun_since?(time) = (Thread.current.thread_variable_get(:fencelock_begun_at) || 0) >= time
+      end
+
+      # The {Keeper} of the open transaction, if the block of one of its locks has failed.
+      attr_writer :failed_keeper
+
+      def initialize(connection)
+        @connection = connection
+        @used_at = @record_at = @callback_at = 0
+        @failed_keeper = @protected_transaction = @read_only_transaction = nil
+      end
+
+      # Whether the connection may have been used since this time. Its statements can't be seen before the hooks are
+      # installed, or once the program has its `raw_connection`, which turns lazy transactions off.
+      def used_since?(time)
+        return true if @used_at >= time
+
+        (Hooks.installed_at >= time || !@connection.transaction_manager.lazy_transactions_enabled?) && !read_only?
+      end
+
+      # Whether a record with callbacks has joined the transaction since this time.
+      def record_since?(time) = @record_at >= time
+
+      # Whether a block was given to the transaction's `after_commit`, or to its like, since this time.
+      def callback_since?(time) = @callback_at >= time
+
+      # Runs the block, which sends a statement.
+      def running(sql, &)
+        note_read_only if sql.is_a?(String) && sql.start_with?("SET", "set") && READ_ONLY.match?(sql.b)
+        note_use
+        @failed_keeper ? @failed_keeper.busy(&) : yield
+      end
+
+      def note_record = @record_at = note_use
+
+      def note_callback = @callback_at = note_use
+
+      def note_transaction(transaction)
+        @protected_transaction = transaction if @connection.preventing_writes? && outermost?(transaction)
+      end
+
+      private
+
+      # Returns the time of the last use that counts.
+      def note_use = read_only? ? @used_at : @used_at = Usage.now
+
+      # A savepoint's end also ends its READ ONLY, so only the outermost transaction counts.
+      def note_read_only
+        transaction = @connection.current_transaction
+        @read_only_transaction = transaction if outermost?(transaction)
+      end
+
+      # A `while_preventing_writes` inside a transaction doesn't count, as the transaction may write after it.
+      def read_only?
+        @connection.replica? || open?(@read_only_transaction) ||
+          (open?(@protected_transaction) && @connection.preventing_writes?)
+      end
+
+      def open?(transaction) = transaction && !transaction.state.finalized?
+
+      def outermost?(transaction) = transaction.equal?(Databases.outermost(@connection.transaction_manager))
+    end
+  end
+end
