@@ -155,7 +155,8 @@ pub(crate) fn with_signal_checks<T>(
     }
     let mut raised = None;
     let mut interrupt = || {
-        raised = Python::attach(|py| handle_signals(py).err());
+        // A destructor may release a lease during finalization, when no thread can attach.
+        raised = Python::try_attach(handle_signals).and_then(Result::err);
         raised.is_some()
     };
     let result = call(Some(&mut interrupt));

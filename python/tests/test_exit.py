@@ -212,6 +212,34 @@ def test_calls_are_refused_only_after_all_exit_handlers(program: Callable[[str],
     ]
 
 
+SLOW_RELEASE = """
+import os, socket, sys
+from urllib.parse import urlsplit
+import fencelock
+
+class AtTheVeryEnd:
+    def __init__(self):
+        url = urlsplit(os.environ["FENCELOCK_URL"])
+        self.server = socket.create_connection((url.hostname, url.port))
+        self.lease = fencelock.connect().lock(sys.argv[1], ttl=600).acquire()
+
+    def __del__(self):
+        # A call that lasts for 50 ms looks for signals.
+        self.server.sendall(b"CLIENT PAUSE 300\\r\\n")
+        self.server.recv(5)
+        self.server.close()
+        self.lease.release()
+        print("released", flush=True)
+
+sys.modules["keep"] = AtTheVeryEnd()
+"""
+
+
+@pytest.mark.server
+def test_a_destructor_can_wait_for_its_release(program: Callable[[str], Program]) -> None:
+    assert program(SLOW_RELEASE).end() == (0, "released\n")
+
+
 DROP_INS = """
 import atexit, os, sys, redis
 
