@@ -8,6 +8,7 @@ import test_c
 import test_first_steps
 import test_go_java_ruby
 import test_monitoring
+import test_node_frameworks
 import test_passing
 import test_postgres
 import test_postgres_schema
@@ -25,6 +26,7 @@ MODULES = [
     test_first_steps,
     test_go_java_ruby,
     test_monitoring,
+    test_node_frameworks,
     test_passing,
     test_postgres,
     test_postgres_schema,
