@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -48,6 +49,7 @@ type keyCheck struct {
 	hasPassed atomic.Bool
 	// isUncheckable is true for a mock, and if an ACL forbids the probe.
 	isUncheckable atomic.Bool
+	connect       sync.Once
 }
 
 // place is the server and the database in a client's options.
@@ -82,6 +84,8 @@ func (k *keyCheck) Verify(ctx context.Context, name string) error {
 	if k.hasPassed.Load() && (isOfGoRedis(k.rdb) || k.isUncheckable.Load()) {
 		return nil
 	}
+	// The lazy client connects at its first call, so make one while go-redis writes. The probe reports a failure.
+	k.connect.Do(func() { go k.client.Inspect(ctx, name) })
 	if err := k.compareKeys(ctx, name); err != nil {
 		return err
 	}
@@ -102,8 +106,10 @@ func isOfGoRedis(rdb redis.UniversalClient) bool {
 // compareKeys writes a probe through the go-redis client, as redsync would write a lock, and has fencelock delete it.
 // If fencelock doesn't find the probe, the two clients use different keys.
 func (k *keyCheck) compareKeys(ctx context.Context, name string) error {
-	token := rand.Text()
-	key := strings.ToValidUTF8(name[:min(len(name), probeNameLength)], "") + ":fl:probe:" + token
+	random := strings.ToLower(rand.Text()[:22])
+	key := strings.ToValidUTF8(name[:min(len(name), probeNameLength)], "") + ":fl:probe:" + random
+	// The value has the form of an owner token, as deleting any other takes two round trips.
+	token := "fl1-" + random
 	isWritten, err := k.write(ctx, key, token)
 	if err != nil && !isForbidden(err) {
 		return unansweredError(name, err)

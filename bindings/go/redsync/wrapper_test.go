@@ -7,6 +7,7 @@ import (
 	"time"
 
 	fencelock "github.com/fencelock/fencelock/bindings/go"
+	"github.com/fencelock/fencelock/bindings/go/internal/testredis"
 	"github.com/fencelock/fencelock/bindings/go/redsync"
 	"github.com/fencelock/fencelock/bindings/go/redsync/redis/goredis/v9"
 	"github.com/redis/go-redis/v9"
@@ -101,6 +102,18 @@ func TestAFailedCheckGrantsNoLockUnlessTheClientRecovers(t *testing.T) {
 		t.Fatalf("got %v", err)
 	}
 	must(t, tryLockBy(client, "a"))
+}
+
+func TestTheEngineConnectsWhileTheProbeIsWritten(t *testing.T) {
+	s := start(t)
+	countConnections := func() string {
+		return s.rdb.InfoMap(t.Context(), "stats").Item("Stats", "total_connections_received")
+	}
+	before := countConnections()
+	must(t, tryLockBy(&stubbed{s.rdb, func(ctx context.Context, key string, value any, expiry time.Duration) *redis.BoolCmd {
+		testredis.Eventually(t, "the engine's connection", func() bool { return countConnections() != before })
+		return s.rdb.SetNX(ctx, key, value, expiry)
+	}}, "a"))
 }
 
 func TestABusyClientGetsNoLockWithoutItsAnswer(t *testing.T) {

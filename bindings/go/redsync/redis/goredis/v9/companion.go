@@ -23,9 +23,6 @@ type companion struct {
 	// calls counts the running calls that use the client. companionsMutex guards it.
 	calls int
 	keys  dropin.KeyCheck
-	// pinged is closed after the ping in closeWhenUnused. checkKeys waits for that: while the ping occupies a connection,
-	// go-redis would give the check a new one, which has not run the program's SELECT.
-	pinged chan struct{}
 	// checkNow asks the companion to check at once whether it can close.
 	checkNow chan struct{}
 }
@@ -56,7 +53,7 @@ func borrow(delegate redis.UniversalClient) (client *fencelock.Client, done func
 		}
 		c = &companion{
 			delegate: delegate, client: client, keys: dropin.NewKeyCheck(delegate, client),
-			pinged: make(chan struct{}), checkNow: make(chan struct{}, 1),
+			checkNow: make(chan struct{}, 1),
 		}
 		companions[reflect.ValueOf(delegate)] = c
 		go c.closeWhenUnused()
@@ -70,10 +67,6 @@ func checkKeys(ctx context.Context, delegate redis.UniversalClient, name string)
 	companionsMutex.Lock()
 	c := companions[reflect.ValueOf(delegate)]
 	companionsMutex.Unlock()
-	select {
-	case <-c.pinged:
-	case <-ctx.Done():
-	}
 	return c.keys.Verify(ctx, name)
 }
 
@@ -94,13 +87,18 @@ func (c *companion) endCall() {
 
 // closeWhenUnused closes the client once it is unused and go-redis has no connection.
 func (c *companion) closeWhenUnused() {
-	// A program may use go-redis only for its locks. The ping opens the connection that redsync would have opened.
-	c.delegate.Ping(context.Background())
-	close(c.pinged)
+	hasPinged := false
 	for ticks := time.Tick(closeCheckInterval); ; {
 		select {
 		case <-ticks:
 		case <-c.checkNow:
+		}
+		// A program may use go-redis only for locks, and for none that needs a probe. The ping then opens the connection
+		// that redsync would have opened. It must not occupy an open one: the probe would get a new connection, which has
+		// not run the program's SELECT.
+		if !hasPinged && c.delegate.PoolStats().TotalConns == 0 {
+			hasPinged = true
+			c.delegate.Ping(context.Background())
 		}
 		if c.delegate.PoolStats().TotalConns == 0 && c.removeIfUnused() {
 			// The client holds no lease, so a failure loses nothing.
