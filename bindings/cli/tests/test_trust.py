@@ -19,18 +19,14 @@ def test_an_unchecked_certificate_is_reported_without_verbose(tmp_path: Path) ->
     assert "\x1b" not in done.stderr, "the log has colours, although it goes into a pipe"
 
 
-@pytest.mark.parametrize(
-    "words", ["run a -- true", "ls", "show a", "release a --force", "doctor", "top"]
-)
-@pytest.mark.parametrize(
-    ("prefix", "warning"),
-    [("shop:,mode=group", "part of the prefix"), ("shop:%0A", "ends in a line break")],
-)
-def test_a_doubtful_prefix_is_reported_once(
-    workdir: Path, monkeypatch: pytest.MonkeyPatch, words: str, prefix: str, warning: str
+@pytest.mark.parametrize("words", ["run a -- true", "doctor"])
+def test_a_prefix_with_a_parameter_is_refused(
+    workdir: Path, monkeypatch: pytest.MonkeyPatch, words: str
 ) -> None:
-    monkeypatch.setenv("FENCELOCK_URL", f"file:{workdir}/locks?prefix={prefix}")
-    assert fencelock(*words.split()).stderr.count(warning) == 1
+    monkeypatch.setenv("FENCELOCK_URL", f"file:{workdir}/locks?prefix=shop:,mode=group")
+    done = fencelock(*words.split())
+    assert done.returncode != 0
+    assert "mode is part of the prefix" in done.stdout + done.stderr
 
 
 @pytest.mark.parametrize("url", ["rediss://{}", "zookeeper+tls://{}", "kubernetes://{}/jobs"])

@@ -27,7 +27,6 @@ use std::time::Duration;
 
 use crate::base::error::{Error, ErrorKind, Result};
 pub(crate) use crate::base::host::Host;
-use crate::base::log::{TRUST_TARGET, log};
 use crate::base::options::ClientOptions;
 use crate::base::options::DEFAULT_TTL;
 use crate::base::percent;
@@ -129,7 +128,18 @@ impl Url {
     }
 
     /// The prefix that the URL or the client's options give. If both do, they must agree.
+    ///
+    /// A prefix that has swallowed a parameter or a line break is refused, as its client would not
+    /// exclude those with the intended prefix.
     pub(crate) fn prefix_with(&self, option: Option<String>) -> Result<Option<String>> {
+        // This check comes first, as the next error shows the prefix, which may then have a password.
+        if let Some(name) = self.parameter_in_prefix() {
+            return Err(Error::invalid(
+                format!("the URL's parameter {name} is part of the prefix"),
+                "replace the separator before it with &; as that renames the locks, first stop all \
+                 clients that have this URL",
+            ));
+        }
         let prefix = match (self.prefix(), option) {
             (Some(a), Some(b)) if a != b => {
                 return Err(Error::invalid(
@@ -139,26 +149,12 @@ impl Url {
             }
             (url, option) => option.or(url.map(str::to_owned)),
         };
-        if prefix.as_deref().is_some_and(|prefix| prefix.ends_with(['\n', '\r'])) {
-            // Warn, but don't strip the line break: other clients may already use that exact
-            // prefix, and would no longer share locks with this one.
-            log!(
-                warn,
-                target: TRUST_TARGET,
-                "the prefix ends in a line break; clients without the line break don't exclude \
-                 this one"
-            );
-        }
-        if let Some(name) = self.parameter_in_prefix() {
-            // This is no error, as the URL works if all clients have it. The value may be a password.
-            log!(
-                warn,
-                target: TRUST_TARGET,
-                "the URL's parameter {name} is part of the prefix, as no & comes before it, so it \
-                 has no effect, and clients without it don't exclude this one; write &{name}= \
-                 without the separator before it, and as that renames the locks, first stop all \
-                 clients that have this URL"
-            );
+        // Stripping the line break would rename the locks of a running fleet without notice.
+        if prefix.as_deref().is_some_and(|prefix| prefix.contains(['\n', '\r'])) {
+            return Err(Error::invalid(
+                "the prefix has a line break",
+                "remove it; as that renames the locks, first stop all clients that have this prefix",
+            ));
         }
         Ok(prefix)
     }

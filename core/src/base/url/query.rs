@@ -172,4 +172,19 @@ mod tests {
             assert_eq!(parse(url).unwrap().parameter_in_prefix(), expected, "{url}");
         }
     }
+
+    #[test]
+    fn a_prefix_with_a_parameter_or_a_line_break_is_refused() {
+        for (url, option, expected) in [
+            ("redis://h?prefix=shop:,tls_key=hunter2", None, "tls_key is part of the prefix"),
+            ("redis://h?prefix=shop:,tls_key=hunter2", Some("shop:"), "part of the prefix"),
+            ("redis://h?prefix=shop:%0A", None, "line break"),
+            ("redis://h", Some("shop:\r"), "line break"),
+            ("redis://h", Some("shop\n:"), "line break"),
+        ] {
+            let refused = parse(url).unwrap().prefix_with(option.map(str::to_owned));
+            let error = refused.expect_err(url).to_string();
+            assert!(error.contains(expected) && !error.contains("hunter2"), "{url}: {error}");
+        }
+    }
 }
