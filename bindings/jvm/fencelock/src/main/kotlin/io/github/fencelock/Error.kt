@@ -128,7 +128,8 @@ public enum class LossReason {
 
 internal fun ErrorDetails.toException(): FencelockException {
     val make = EXCEPTION_CONSTRUCTORS.getOrNull(code - 1) ?: ::InternalException
-    val exception = LossReason.of(loss)?.let { LockLostException(reason, it) } ?: make(reason)
+    val message = inKotlinsSpelling(reason)
+    val exception = LossReason.of(loss)?.let { LockLostException(message, it) } ?: make(message)
     exception.lock = lock
     exception.isRetryable = retryable
     exception.isAmbiguous = ambiguous
@@ -136,6 +137,9 @@ internal fun ErrorDetails.toException(): FencelockException {
     if (exception is UnavailableException) exception.isServerFull = serverFull
     return exception
 }
+
+/** Renames the option in the core's advice about transactions. */
+internal fun inKotlinsSpelling(text: String): String = text.replace("turn until_commit off", "turn untilCommit off")
 
 /** The constructors of the exceptions, in the order of their codes, which start at 1. */
 private val EXCEPTION_CONSTRUCTORS: List<(String) -> FencelockException> = listOf(

@@ -314,10 +314,12 @@ public class Lease internal constructor(
      *
      * @throws NotHeldException if a transaction keeps the lease, and the program has released it before
      */
-    internal fun keepIn(joined: List<SpringTransaction>): Boolean {
+    internal fun keepIn(joined: List<SpringTransaction>): Boolean = keepBy(joined.flatMap { it.keepersOf(this) })
+
+    /** As [keepIn], for the objects that stand for transactions in the core. */
+    internal fun keepBy(keepers: List<Transaction>): Boolean {
         val handle = state.handle
-        if (handle == 0L || (joined.isEmpty() && !wasKept)) return false
-        val keepers = joined.map { it.kept }
+        if (handle == 0L || (keepers.isEmpty() && !wasKept)) return false
         // Record the lease in the transactions before the core keeps it. Another thread may end one of them at any
         // moment, and must then find the lease to release it.
         keepers.forEach { it.leases[handle] = this }

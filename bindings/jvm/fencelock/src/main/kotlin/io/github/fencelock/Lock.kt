@@ -125,15 +125,21 @@ public class Lock private constructor(
 
     /**
      * Whether a lease that is released inside a transaction of Spring stays held until that transaction ends. Default
-     * true. Turn it off for a lock that protects no rows.
+     * true. Turn it off for a lock that protects no rows. A read-only transaction keeps no lease. Hooks and listeners
+     * that were registered under the lock still run under it.
      *
      * With it, the same transaction gets the same lease again, and its commit fails with a [LockLostException] if the
-     * lease has ended. A request that can't share the lease, as a writer after a reader, throws a
-     * [WouldDeadlockException]. A wait without a timeout throws an [AcquireTimeoutException] after 20 s, if it is
-     * inside a transaction or if a transaction of this process keeps the lock.
+     * lease has ended. [maxHold] and an unrenewed TTL end it no sooner than a minute after its release. A request that
+     * can't share the lease, as a writer after a reader, throws a [WouldDeadlockException]. A wait without a timeout
+     * throws an [AcquireTimeoutException] after 20 s, if it is inside a transaction or if a transaction of this process
+     * keeps the lock.
      *
      * The writes of an `afterCommit` hook or a transactional listener commit when Spring resets the JDBC connection.
      * So a lock that is released there stays held until a few milliseconds after that.
+     *
+     * With Spring Boot's `open-in-view`, an acquire reads the row of each entity that the request has loaded before
+     * its present transaction, and refreshes the entity if the row has changed and has no `@Version`. It throws an
+     * `OptimisticLockingFailureException` if that could discard the request's own changes.
      *
      * fencelock sees the transactions of the calling thread, and no reactive ones.
      */
@@ -292,7 +298,7 @@ public class Lock private constructor(
 
     /** Runs an action under a lease, and releases the lease. */
     internal suspend fun <T> runWithLease(lease: Lease, action: suspend (Lease) -> T): T =
-        runScope(lease::addLossListener, lease::leave) { action(lease) }
+        reportingFailure(listOf(lease)) { runScope(lease::addLossListener, lease::leave) { action(lease) } }
 
     /**
      * Acquires the lock, and waits in the queue without limit if it is taken. An interrupt ends the wait, and leaves
@@ -361,8 +367,13 @@ public class Lock private constructor(
         bound: List<SpringTransaction> = joinedTransactions(),
         request: (Long) -> Lease,
     ): Lease {
-        val inside = beginInTransactions(listOf(this), timeout, bound) ?: return request(timeout)
-        return inside.lent.single() ?: inside.givingBackOnFailure { request(inside.timeout) }
+        val inside = beginInTransactions(listOf(this), timeout, bound)
+        inside?.lent?.single()?.let { return it }
+        val thread = Thread.currentThread()
+        val lease = if (inside == null) request(timeout) else inside.givingBackOnFailure { request(inside.timeout) }
+        // A coroutine may have resumed on another thread, which must not use the first one's session.
+        if (Thread.currentThread() === thread) refreshEntities(this, listOf(lease), bound)
+        return lease
     }
 
     /**

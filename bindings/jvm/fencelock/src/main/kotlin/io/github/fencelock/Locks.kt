@@ -41,7 +41,7 @@ public class Locks internal constructor(given: List<Lock>) {
         action: suspend (Leases) -> T,
     ): T {
         val leases = acquire(timeout)
-        return runScope(leases::addLossListener, leases::leave) { action(leases) }
+        return reportingFailure(leases) { runScope(leases::addLossListener, leases::leave) { action(leases) } }
     }
 
     /** Acquires all locks, and waits in the queue of each without limit. An interrupt ends the wait. */
@@ -72,6 +72,12 @@ public class Locks internal constructor(given: List<Lock>) {
      * gets the first of those locks, combined with the rest, and the timeout in ms.
      */
     private inline fun borrowOr(timeout: Long, request: (Lock, Long) -> Lease): Leases {
+        val leases = borrowOrRequest(timeout, request)
+        locks.find { it.followsTransactions }?.let { refreshEntities(it, leases, joinedTransactions()) }
+        return leases
+    }
+
+    private inline fun borrowOrRequest(timeout: Long, request: (Lock, Long) -> Lease): Leases {
         val inside = beginInTransactions(locks, timeout) ?: return Leases(collectLeases(request(first, timeout)))
         val missing = locks.filterIndexed { index, _ -> inside.lent[index] == null }
         if (missing.isEmpty()) return Leases(inside.lent.filterNotNull())

@@ -134,7 +134,7 @@ public class Once internal constructor(
     public fun runBlocking(job: Job): Boolean {
         val lock = jobLock()
         val lease = if (timeout == null) lock.acquireBlocking() else lock.acquireBlocking(timeout)
-        return lease.use { lock.runJob(it, job) }
+        return reportingFailure(listOf(lease)) { lease.use { lock.runJob(it, job) } }
     }
 }
 
@@ -184,7 +184,7 @@ public class Every internal constructor(private val lock: Lock, private val peri
     @Throws(Exception::class)
     public fun runBlocking(job: Job): Boolean {
         val lease = jobLock.tryAcquireBlocking().orElse(null) ?: return false
-        return lease.use { jobLock.runJob(it, job) }
+        return reportingFailure(listOf(lease)) { lease.use { jobLock.runJob(it, job) } }
     }
 }
 
@@ -220,7 +220,7 @@ private fun Lock.runJob(lease: Lease, job: Job): Boolean {
  * transaction to wait for, so that the caller must write the marker now.
  */
 private fun Lock.postponeMark(lease: Lease): Boolean {
-    val joined = if (followsTransactions) joinedTransactions() else emptyList()
+    val joined = if (followsTransactions) joinedTransactions().filter { it.defersWrites } else emptyList()
     val job = FinishedJob(lease, joined.size)
     lease.finishedJob = job
     joined.forEach { it.kept.add(job) }

@@ -3,8 +3,8 @@ package io.github.fencelock
 import io.github.fencelock.clients.callIfPresent
 import org.springframework.core.Ordered
 import org.springframework.core.PriorityOrdered
-import org.springframework.transaction.IllegalTransactionStateException
 import org.springframework.transaction.TransactionStatus
+import org.springframework.transaction.support.ResourceHolderSupport
 import org.springframework.transaction.support.ResourceTransactionManager
 import org.springframework.transaction.support.TransactionSynchronization
 import org.springframework.transaction.support.TransactionSynchronizationManager
@@ -36,6 +36,15 @@ internal class SpringTransaction private constructor(
      * Whether this may be a container's JTA transaction, in which Spring calls `afterCommit` before the real commit.
      */
     private val mayBeOfContainer = manager == null && activeHolders().isEmpty()
+
+    /** A container's transaction may write even if the method that has joined it is read-only. */
+    private val isReadOnly =
+        status?.isReadOnly ?: (!mayBeOfContainer && TransactionSynchronizationManager.isCurrentTransactionReadOnly())
+
+    /** The entities that the transaction's session had at its begin. */
+    private val inheritedEntities = ViewEntities.of(resource)
+
+    private val coveredHooks = CoveredHooks()
 
     /**
      * Whether the thread's current synchronizations are this transaction's. They are not while it is suspended, or
@@ -73,9 +82,20 @@ internal class SpringTransaction private constructor(
             if (isOfHooks) it.endWhenCommitted(::isReset)
         }
 
-    /** Runs once after the commit or rollback, before the program's hooks. It must not throw. */
-    @Volatile
-    var afterEnd: Runnable? = null
+    /** Whether a write can wait for the commit. Only such a transaction keeps locks. */
+    val defersWrites: Boolean
+        get() = !isReadOnly &&
+            (resource?.let(::listOf) ?: activeHolders()).let { it.isEmpty() || !it.all(::autocommits) }
+
+    /** The lease of the `@Locked` method that ends with this transaction, and the outer transactions that it is in. */
+    private var ownLease: Pair<Lease, List<SpringTransaction>>? = null
+
+    /** Keeps [ownLease] until all hooks have run, once one of them has asked for its lock. */
+    private var keeperOfOwnLease: Transaction? = null
+
+    /** Whether the transaction has taken over the release of the lease that was given to [setOwnLease]. */
+    var hasTakenOwnLease = false
+        private set
 
     /**
      * The leases of the `@Locked` methods inside which the transaction began. Such a method may still hold its lease
@@ -84,11 +104,40 @@ internal class SpringTransaction private constructor(
     @Volatile
     var leasesAround: List<Lease> = emptyList()
 
+    /** Notes the lease of a `@Locked` method that does no work after this transaction. A hook may then borrow it. */
+    fun setOwnLease(lease: Lease, joined: List<SpringTransaction>) {
+        ownLease = lease to joined
+    }
+
+    /** Notes an acquire inside this open transaction. */
+    fun noteAcquire(lock: Lock) {
+        if (isCurrent && lock.followsTransactions) coveredHooks.noteAcquire(lock.name)
+    }
+
+    /** Returns what has to keep a lease that is released inside this transaction. */
+    fun keepersOf(lease: Lease): List<Transaction> {
+        if (!defersWrites) return emptyList()
+        val hasHooks = isCurrent && TransactionSynchronizationManager.isSynchronizationActive()
+        return listOfNotNull(kept, if (hasHooks) coveredHooks.keeperOf(lease.name) else null)
+    }
+
+    /** Notes that the block of these leases has thrown, after their release. */
+    fun noteFailure(leases: List<Lease>) {
+        val keeper = keptIfAny?.takeIf { kept -> leases.any { kept.leases.containsKey(it.handle) } } ?: return
+        keeper.noteFailure { listOfNotNull(keeper, coveredHooks.kept) }
+    }
+
     /**
-     * Checks an acquire in a hook of this finished transaction. It is refused if it would wait for a `@Locked` method
-     * of this thread, or if its own `@Locked` method would join the finished transaction.
+     * Prepares an acquire in a hook of this finished transaction. If a `@Locked` method of this thread holds the lock,
+     * the hook can borrow its lease, or is refused.
      */
-    fun checkAcquireInHook(lock: Lock, isJoined: Boolean) {
+    fun prepareAcquireInHook(lock: Lock) {
+        ownLease?.takeIf { (lease, _) -> lease.isOf(lock) }?.let { (lease, joined) ->
+            ownLease = null
+            val keeper = Transaction().also { keeperOfOwnLease = it }
+            keeper.lendToHooks()
+            hasTakenOwnLease = lease.keepBy(joined.flatMap { it.keepersOf(lease) } + keeper)
+        }
         // A lease that a transaction has kept is exempt: it can be reused, and a wait for it has a default timeout.
         if (leasesAround.any { it.isOf(lock) && it.isHeld && !it.wasKept }) {
             throw WouldDeadlockException(
@@ -96,13 +145,6 @@ internal class SpringTransaction private constructor(
                     "and listeners of its transaction, so the request would wait for itself; take the lock by " +
                     "@Locked, which reuses the lease, or make the listener @Async",
             ).forLock(lock.name)
-        }
-        if (isJoined && lock.followsTransactions) {
-            throw IllegalTransactionStateException(
-                "a @Locked method for \"${printable(lock.name)}\" was called in a hook or listener of a finished " +
-                    "transaction, where a write may never commit; give it @Transactional(propagation = " +
-                    "REQUIRES_NEW), or turn untilCommit off if the lock protects no rows",
-            )
         }
     }
 
@@ -123,16 +165,19 @@ internal class SpringTransaction private constructor(
         keptIfAny?.rollBackTo(savepoint)
     }
 
-    /** Ends the transaction at Spring's last report of it, which follows all hooks. */
+    /** Ends the transaction at Spring's last report of it. If the starter makes that report, it follows all hooks. */
     fun close(isCommitted: Boolean) {
         stack.remove(this)
         finish(isCommitted)
+        if (isReported) listOfNotNull(coveredHooks.kept, keeperOfOwnLease).forEach { it.end(isCommitted) }
     }
 
     private fun finish(isCommitted: Boolean) {
+        val forHooks = coveredHooks.kept
+        if (isCommitted && !isOver) forHooks?.lendToHooks()
         isOver = true
-        keptIfAny?.end(isCommitted)
-        afterEnd?.also { afterEnd = null }?.run()
+        if (!isCommitted) forHooks?.end(isCommitted = false)
+        keptIfAny?.end(isCommitted, successor = forHooks)
     }
 
     private fun isReset() = holderOfHooks?.let(::isActive) == false
@@ -151,8 +196,8 @@ internal class SpringTransaction private constructor(
         if (resource == null) isCurrent && !isOver && other === manager else resource === boundResource(other)
 
     /**
-     * Frees the locks at the transaction's end. It has the highest priority, so it runs before the program's hooks and
-     * listeners.
+     * Frees the locks at the transaction's end, apart from those that cover hooks. It has the highest priority, so it
+     * runs before the program's hooks and listeners.
      */
     private inner class FirstHook :
         TransactionSynchronization,
@@ -253,6 +298,7 @@ internal class SpringTransaction private constructor(
          * Returns the transactions in which this thread can still write: the open ones of [bound]. In a hook of a
          * finished transaction, the list also has an object that stands for the hook's writes (see [isOfHooks]).
          */
+        @JvmStatic
         fun writable(): List<SpringTransaction> {
             val (over, open) = bound().partition { it.isOver }
             val ofHooks = stacks.get().filter { known ->
@@ -284,6 +330,18 @@ internal class SpringTransaction private constructor(
         @JvmStatic
         fun of(status: TransactionStatus): SpringTransaction? = stacks.get().firstOrNull { it.status === status }
 
+        /** Brings the entities up to date that work in the `joined` transactions would find from before their begin. */
+        fun refreshViews(lockName: String, joined: List<SpringTransaction>) {
+            joined.forEach { it.inheritedEntities?.refreshStale(lockName) }
+            val isInTransaction = TransactionSynchronizationManager.isActualTransactionActive()
+            for (holder in TransactionSynchronizationManager.getResourceMap().values.toList()) {
+                // Under JTA, a session's holder is only synchronized with its transaction, and never active.
+                val isJoined =
+                    isInTransaction && (holder as? ResourceHolderSupport)?.isSynchronizedWithTransaction == true
+                if (!isJoined && !isActive(holder)) ViewEntities.of(holder)?.refreshStale(lockName)
+            }
+        }
+
         private fun isSpringInTransaction() = TransactionSynchronizationManager.isActualTransactionActive() &&
             TransactionSynchronizationManager.isSynchronizationActive()
 
@@ -305,6 +363,8 @@ internal class SpringTransaction private constructor(
 
 private fun connectionOf(holder: Any) = runCatching { holder.callIfPresent("getConnection") }.getOrNull() as? Connection
 
+private fun autocommits(holder: Any) = runCatching { connectionOf(holder)?.autoCommit }.getOrNull() == true
+
 /** The state of the transaction on this holder's PostgreSQL connection: IDLE, OPEN or FAILED; null for another. */
 private fun postgresState(holder: Any): String? = runCatching {
     val connection = connectionOf(holder) ?: return null
@@ -319,6 +379,26 @@ private val hasSpring = runCatching {
 
 /** As [SpringTransaction.all], but returns an empty list if spring-tx is not on the class path. */
 internal fun allTransactions(): List<SpringTransaction> = if (hasSpring) SpringTransaction.all() else emptyList()
+
+/**
+ * Lets work under these new leases find current entities: see [ViewEntities]. If that fails, the leases are given up.
+ */
+internal fun refreshEntities(lock: Lock, leases: List<Lease>, joined: List<SpringTransaction>) {
+    try {
+        if (hasSpring && lock.followsTransactions) SpringTransaction.refreshViews(lock.name, joined)
+    } catch (failure: Throwable) {
+        leases.forEach(Lease::giveBack)
+        throw failure
+    }
+}
+
+/** Runs a block that ends by releasing these leases. If it throws, the transactions that keep them learn of that. */
+internal inline fun <T> reportingFailure(leases: List<Lease>, block: () -> T): T = try {
+    block()
+} catch (failure: Throwable) {
+    transactionsAround().forEach { it.noteFailure(leases) }
+    throw failure
+}
 
 /** Returns the open transactions of this thread, the innermost first, also those that are suspended. */
 internal fun transactionsAround(): List<SpringTransaction> = allTransactions().filterNot { it.isOver }

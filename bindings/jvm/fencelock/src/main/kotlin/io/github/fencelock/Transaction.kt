@@ -3,6 +3,9 @@ package io.github.fencelock
 import io.github.fencelock.generated.beginTransaction
 import io.github.fencelock.generated.checkTransaction
 import io.github.fencelock.generated.endTransaction
+import io.github.fencelock.generated.noteFailedBlock
+import io.github.fencelock.generated.noteTransactionActivity
+import java.lang.management.ManagementFactory
 import java.util.WeakHashMap
 import java.util.concurrent.CompletableFuture
 import java.util.concurrent.ConcurrentHashMap
@@ -35,6 +38,10 @@ internal class Transaction {
     private val jobsAtSavepoints = WeakHashMap<Any, FinishedJob?>()
     private val postponed = ConcurrentLinkedQueue<() -> Unit>()
 
+    /** Reports the activity of [owner] to the core; null unless the block of a kept lease has failed. */
+    @Volatile
+    private var reportActivity: (() -> Unit)? = null
+
     init {
         unended += this
         scheduleSweep()
@@ -49,6 +56,28 @@ internal class Transaction {
     /** Runs an action at the end, after the release of the kept leases. */
     fun postpone(action: () -> Unit) {
         postponed += action
+    }
+
+    /** Lets each acquire on this thread borrow the kept leases until [end], as a finished transaction's hooks do. */
+    fun lendToHooks() {
+        lenders.set(lendingToHooks() + this)
+    }
+
+    /**
+     * Reports that a lock's block has thrown, so that the core lets the leases of the `keepers` expire if they stay
+     * idle. Spring shows no statements, but runs them all on one thread. The transaction is idle while that one is.
+     */
+    fun noteFailure(keepers: () -> List<Transaction>) {
+        noteFailedBlock(keepers().map { it.number })
+        var lastCpuTime = UNKNOWN_CPU_TIME
+        reportActivity = {
+            val cpuTime = cpuTimeOf(owner)
+            // A thread that waits for a socket is runnable.
+            if (cpuTime == UNKNOWN_CPU_TIME || cpuTime != lastCpuTime || owner.state == Thread.State.RUNNABLE) {
+                keepers().forEach { noteTransactionActivity(it.number, isBusy = false) }
+            }
+            lastCpuTime = cpuTime
+        }
     }
 
     fun markSavepoint(savepoint: Any) {
@@ -67,8 +96,11 @@ internal class Transaction {
     /** Asks the servers to confirm the kept leases before a commit. Throws a [LockLostException] if one has ended. */
     fun check() = uninterruptibly { callUniffi { checkTransaction(number) } }
 
-    /** Marks the jobs as done after a commit, and releases the leases. A second call only awaits the first. */
-    fun end(isCommitted: Boolean): Unit = ending.withLock {
+    /**
+     * Marks the jobs as done after a commit, and releases the leases. A second call only awaits the first. The
+     * postponed actions wait for the `successor`, if that has not ended.
+     */
+    fun end(isCommitted: Boolean, successor: Transaction? = null): Unit = ending.withLock {
         if (!unended.remove(this)) return
         jobs.forEach { if (isCommitted) loggingFailure("record a job as done", it::commit) else it.undo() }
         val free = endTransaction(number).mapNotNull(leases::get).filter { it.handle != 0L }
@@ -78,7 +110,9 @@ internal class Transaction {
             // A single lease is released by itself, which is faster as it can use the thread's own connection.
             loggingFailure("release a lock") { set.singleOrNull()?.releaseNow() ?: Leases(set).releaseNow() }
         }
+        if (successor != null && successor in unended) return postponed.forEach(successor::postpone)
         postponed.forEach { loggingFailure("finish a postponed call", it) }
+        lendingToHooks()
     }
 
     /**
@@ -105,18 +139,33 @@ internal class Transaction {
         }
     }
 
-    private companion object {
-        const val COMMIT_POLL_MS = 5L
-        val unended: MutableSet<Transaction> = ConcurrentHashMap.newKeySet()
-        val isSweepScheduled = AtomicBoolean()
+    companion object {
+        private const val COMMIT_POLL_MS = 5L
+        private const val UNKNOWN_CPU_TIME = -1L
+        private val unended: MutableSet<Transaction> = ConcurrentHashMap.newKeySet()
+        private val isSweepScheduled = AtomicBoolean()
+        private val lenders = ThreadLocal<List<Transaction>?>()
 
-        /** Ends the transactions of dead threads, once a second while any is open. Spring reports no end of these. */
-        fun scheduleSweep() {
+        /** Returns the objects of [lendToHooks] on this thread, and forgets those that have ended. */
+        fun lendingToHooks(): List<Transaction> =
+            lenders.get()?.filter { it in unended }.also { lenders.set(it?.ifEmpty { null }) }.orEmpty()
+
+        /** In ns. It is unknown for a virtual thread, and in a runtime without the module `java.management`. */
+        private fun cpuTimeOf(thread: Thread) = runCatching {
+            ManagementFactory.getThreadMXBean().getThreadCpuTime(thread.threadId())
+        }.getOrDefault(UNKNOWN_CPU_TIME)
+
+        /**
+         * Ends the transactions of dead threads, of which Spring reports no end, and reports the activity of failed
+         * ones. It runs once a second while any is open.
+         */
+        private fun scheduleSweep() {
             if (isSweepScheduled.getAndSet(true)) return
             CompletableFuture.delayedExecutor(1, SECONDS, callbackPool).execute {
                 isSweepScheduled.set(false)
                 if (unended.isNotEmpty()) scheduleSweep()
                 unended.filterNot { it.owner.isAlive }.forEach { it.end(isCommitted = false) }
+                unended.forEach { it.reportActivity?.invoke() }
             }
         }
     }

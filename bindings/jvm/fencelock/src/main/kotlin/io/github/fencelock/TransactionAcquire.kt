@@ -4,7 +4,7 @@ import io.github.fencelock.generated.transactionTimeoutNote
 
 /**
  * Begins an acquire by a caller whose statements run in the `bound` transactions. Returns null if no transaction of
- * this thread is open.
+ * this thread is open, or keeps a lease for its hooks.
  */
 internal fun beginInTransactions(
     locks: List<Lock>,
@@ -12,21 +12,22 @@ internal fun beginInTransactions(
     bound: List<SpringTransaction> = joinedTransactions(),
 ): TransactionAcquire? {
     val all = allTransactions()
-    if (all.isEmpty() && bound.isEmpty()) return null
+    if (all.isEmpty() && bound.isEmpty() && Transaction.lendingToHooks().isEmpty()) return null
     val (over, open) = (all + bound).distinct().partition { it.isOver }
-    for (finished in over) locks.forEach { finished.checkAcquireInHook(it, isJoined = finished in bound) }
-    if (open.isEmpty()) return null
+    for (finished in over) locks.forEach(finished::prepareAcquireInHook)
+    val ofHooks = Transaction.lendingToHooks()
+    if (open.isEmpty() && ofHooks.isEmpty()) return null
     val (joined, suspended) = open.partition { it in bound }
     locks.forEach(SuspendedTransactions(suspended)::checkNoneBlocks)
-    return TransactionAcquire(joined, locks, timeout)
+    for (transaction in joined) locks.forEach(transaction::noteAcquire)
+    return TransactionAcquire(joined.mapNotNull { it.keptIfAny } + ofHooks, locks, timeout)
 }
 
 /**
- * An acquire of these locks inside transactions. If a `joined` transaction still keeps a lease of one of the locks from
+ * An acquire of these locks inside transactions. If one of the `keepers` still has a lease of one of the locks from
  * an earlier release, it *lends* that lease: the acquire returns it again, without a request to the server.
  */
-internal class TransactionAcquire(joined: List<SpringTransaction>, locks: List<Lock>, givenTimeout: Long) {
-    private val keepers = joined.mapNotNull { it.keptIfAny }
+internal class TransactionAcquire(private val keepers: List<Transaction>, locks: List<Lock>, givenTimeout: Long) {
     private val numbers = keepers.map { it.number }
 
     /** For each lock, the lent lease; null if the lock must be acquired. */
@@ -60,7 +61,7 @@ internal class TransactionAcquire(joined: List<SpringTransaction>, locks: List<L
      */
     fun explain(failure: Throwable): Throwable {
         if (failure !is AcquireTimeoutException || timeout == 0L || timeout == TRY) return failure
-        return AcquireTimeoutException(failure.message + transactionTimeoutNote(numbers)).also {
+        return AcquireTimeoutException(failure.message + inKotlinsSpelling(transactionTimeoutNote(numbers))).also {
             it.lock = failure.lock
             it.isRetryable = failure.isRetryable
             it.holder = failure.holder

@@ -23,6 +23,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
+import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
@@ -31,6 +32,8 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.springframework.aop.ProxyMethodInvocation;
 import org.springframework.aop.framework.Advised;
 import org.springframework.aop.framework.ProxyFactory;
@@ -40,6 +43,7 @@ import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Primary;
 import org.springframework.core.env.MapPropertySource;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
+import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.PlatformTransactionManager;
@@ -98,6 +102,11 @@ class KeptLockTest {
     @Locked(value = "#{#name}", ttl = "5m")
     public Lease plain(String name) {
       return CurrentLease.get();
+    }
+
+    @Locked(value = "#{#name}", ttl = "3s")
+    public void failing(String name) {
+      throw new ArithmeticException();
     }
 
     @Locked(value = "a", untilCommit = false)
@@ -313,7 +322,7 @@ class KeptLockTest {
   }
 
   @Test
-  void theLockIsFreeInTheHooksOfTheMethodsOwnTransaction() {
+  void theLockCoversTheHooksOfTheMethodsOwnTransaction() {
     List<List<String>> seen = new ArrayList<>();
     Runnable look = () -> seen.add(taken());
     Runnable work = () -> {
@@ -334,7 +343,113 @@ class KeptLockTest {
       throw new ArithmeticException();
     })).isInstanceOf(ArithmeticException.class).hasNoSuppressedExceptions();
     // Each call looks in its body, in its hook, and in the hook's own locked call.
-    assertThat(seen).hasToString("[[new], [], [new], [new], [], [new], [new], [], [new]]");
+    assertThat(seen).hasSize(9).containsOnly(List.of("new"));
+    assertThat(taken()).isEmpty();
+  }
+
+  @Test
+  void aListenerBorrowsTheLeaseOfTheMethodThatItRunsIn() {
+    List<Lease> leases = new ArrayList<>();
+    List<List<String>> seen = new ArrayList<>();
+    Runnable borrow = () -> in("shop", Propagation.REQUIRES_NEW, inner -> {
+      try (Lease lease = assertDoesNotThrow(() -> client.lock("new").acquire(Duration.ZERO))) {
+        leases.add(lease);
+      }
+    });
+    methods.requiresNew(() -> {
+      leases.add(CurrentLease.get());
+      Stream.of(borrow, () -> methods.requiresNew(() -> leases.add(CurrentLease.get())), () -> seen.add(taken()))
+          .forEach(context::publishEvent);
+    });
+    assertThat(leases).hasSize(3).containsOnly(leases.getFirst());
+    assertThat(seen).containsExactly(List.of("new"));
+    assertThat(taken()).isEmpty();
+  }
+
+  private static void afterCommit(Runnable hook) {
+    TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+      @Override
+      public void afterCommit() {
+        hook.run();
+      }
+    });
+  }
+
+  @ParameterizedTest
+  @CsvSource({"true, true, 0", "true, false, 0", "false, true, 0", "false, false, 0", "true, true, 200"})
+  void anOuterTransactionMovesNoHookOutOfItsLock(boolean isReported, boolean isListener, int earlierHooks) {
+    List<List<String>> seen = new ArrayList<>();
+    Consumer<Runnable> register = isListener ? context::publishEvent : KeptLockTest::afterCommit;
+    var manager = isReported ? context.getBean("shop", PlatformTransactionManager.class) : newManager();
+    new TransactionTemplate(manager).executeWithoutResult(status -> {
+      methods.plain("b");
+      IntStream.range(0, earlierHooks).forEach(hook -> afterCommit(() -> {}));
+      register.accept(() -> in("shop", Propagation.REQUIRES_NEW,
+          inner -> seen.add(List.of(methods.plain("a").getName()))));
+      methods.around(() -> register.accept(() -> seen.add(taken())));
+      register.accept(() -> seen.add(taken()));
+    });
+    assertThat(seen).containsExactly(List.of("a"), List.of("a"), List.of());
+  }
+
+  @Test
+  void aCoveringLockIsFreeAfterARollbackOrAFailedHook() {
+    List<List<String>> seen = new ArrayList<>();
+    in("shop", status -> {
+      methods.around(() -> afterCommit(() -> {}));
+      status.setRollbackOnly();
+    });
+    seen.add(taken());
+    assertThatThrownBy(() -> in("shop", status -> methods.around(() -> afterCommit(() -> {
+      throw new ArithmeticException();
+    })))).isInstanceOf(ArithmeticException.class);
+    seen.add(taken());
+    assertThat(seen).containsExactly(List.of(), List.of());
+  }
+
+  @Test
+  void aTransactionThatDefersNoWriteKeepsNothing() {
+    for (var manager : List.of(context.getBean("shop", PlatformTransactionManager.class), newManager())) {
+      var template = new TransactionTemplate(manager);
+      template.executeWithoutResult(status -> {
+        var source = ((DataSourceTransactionManager) manager).getDataSource();
+        assertDoesNotThrow(() -> DataSourceUtils.getConnection(source).setAutoCommit(true));
+        methods.plain("a");
+        assertThat(taken()).isEmpty();
+      });
+      template.setReadOnly(true);
+      template.executeWithoutResult(status -> {
+        methods.required();
+        assertDoesNotThrow(() -> client.lockAll("a", "b").acquire().close());
+        assertThat(taken()).isEmpty();
+      });
+    }
+  }
+
+  @Test
+  void aFailedTransactionLosesItsLockOnlyIfItsThreadIsIdle() throws Exception {
+    var hasExpired = new CompletableFuture<Void>();
+    var hasFailed = new CompletableFuture<Void>();
+    var working = new FutureTask<>(() -> in("shop", status -> {
+      assertThatThrownBy(() -> methods.failing("a")).isInstanceOf(ArithmeticException.class);
+      hasFailed.complete(null);
+      await().pollInSameThread().atMost(Redis.HANG_LIMIT).until(hasExpired::isDone);
+    }), null);
+    var idle = new FutureTask<>(() -> in("shop", status -> {
+      hasFailed.join();
+      assertThatThrownBy(() -> methods.failing("b")).isInstanceOf(ArithmeticException.class);
+      hasExpired.join();
+    }), null);
+    Stream.of(working, idle).forEach(task -> new Thread(task).start());
+    try {
+      await().atMost(Redis.HANG_LIMIT).until(() -> taken().contains("b"));
+      await().atMost(Redis.HANG_LIMIT).until(() -> !taken().contains("b"));
+    } finally {
+      hasExpired.complete(null);
+    }
+    working.get();
+    assertThatThrownBy(idle::get).hasCauseInstanceOf(LockLostException.class)
+        .hasMessageContainingAll("idle for 30 s", "untilCommit");
   }
 
   @Test
@@ -362,7 +477,7 @@ class KeptLockTest {
     startWith(WithoutManagerBean.class);
     List<List<String>> seen = new ArrayList<>();
     methods.requiresNew(() -> context.publishEvent((Runnable) () -> seen.add(taken())));
-    assertThat(seen).containsExactly(List.of());
+    assertThat(seen).containsExactly(List.of("new"));
     assertThatThrownBy(() -> methods.requiresNew(() -> methods.requiresNew(() -> {})))
         .isInstanceOf(WouldDeadlockException.class);
     context.getBean(TransactionTemplate.class).executeWithoutResult(outer -> {
@@ -480,10 +595,20 @@ class KeptLockTest {
   }
 
   @Test
+  void aListenerWithoutATransactionTakesItsLock() {
+    List<Lease> leases = new ArrayList<>();
+    Runnable listener = () -> leases.add(methods.plain("a"));
+    in("shop", status -> context.publishEvent(listener));
+    new TransactionTemplate(newManager()).executeWithoutResult(status -> context.publishEvent(listener));
+    assertThat(leases).hasSize(2);
+    await().atMost(Redis.HANG_LIMIT).until(() -> taken().isEmpty());
+  }
+
+  @Test
   void aMethodThatJoinsInAHookIsRefused() {
     List<String> seen = new ArrayList<>();
     Runnable hook = () -> {
-      for (ThrowingCallable joining : List.<ThrowingCallable>of(methods::required, () -> methods.plain("a"))) {
+      for (ThrowingCallable joining : List.<ThrowingCallable>of(methods::required, methods::supports)) {
         assertThatThrownBy(joining).isInstanceOf(IllegalTransactionStateException.class)
             .hasMessageContaining("REQUIRES_NEW");
       }
@@ -503,7 +628,7 @@ class KeptLockTest {
     });
     assertThat(seen).containsExactly("taken: []", "taken: []");
     new TransactionTemplate(newManager()).executeWithoutResult(status -> context.publishEvent((Runnable) () -> {
-      assertThatThrownBy(() -> methods.plain("a")).isInstanceOf(IllegalTransactionStateException.class);
+      assertThatThrownBy(methods::required).isInstanceOf(IllegalTransactionStateException.class);
       methods.requiresNew(() -> seen.add("under an unknown manager"));
     }));
     assertThat(seen).hasSize(3);

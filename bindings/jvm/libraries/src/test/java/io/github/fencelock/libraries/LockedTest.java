@@ -94,7 +94,7 @@ class LockedTest {
       TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
         @Override
         public void afterCommit() {
-          assertThat(lease.isHeld()).as("held after the commit").isFalse();
+          assertThat(lease.isHeld()).as("held after the commit").isTrue();
         }
       });
     }

@@ -143,7 +143,8 @@ final class Program {
       case "await_free" -> await().atMost(Redis.HANG_LIMIT).until(() -> !isTaken(name));
       case "fails" -> {
         var failure = assertThatThrownBy(() -> run(body, client)).isInstanceOf(ERRORS.get(words.getFirst()));
-        words.stream().skip(1).map(word -> word.replace("@", nameOf(""))).forEach(failure::hasMessageContaining);
+        words.stream().skip(1).map(word -> word.replace("@", nameOf("")).replace("until_commit", "untilCommit"))
+            .forEach(failure::hasMessageContaining);
       }
       case "taken", "free" -> words.forEach(
           word -> assertThat(isTaken(nameOf(word)) ? "taken" : "free").as(word).isEqualTo(verb));

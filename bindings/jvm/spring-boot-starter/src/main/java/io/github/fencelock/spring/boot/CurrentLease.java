@@ -27,9 +27,9 @@ public final class CurrentLease {
       return grant.lease();
     }
 
-    /** Whether the call still holds its lock. It doesn't in the hooks that follow the method's own transaction. */
+    /** Whether the call still holds its lock. It doesn't once a hook of its own transaction has borrowed it. */
     boolean holdsLock() {
-      return own == null || !own.hasEnded();
+      return own == null || !own.hasTakenLease();
     }
   }
 
@@ -69,7 +69,7 @@ public final class CurrentLease {
     return Stream.iterate(INNERMOST.get(), Objects::nonNull, Call::outer).map(Call::lease).toList();
   }
 
-  /** Returns the innermost locked method's own transaction, whose end releases the lock; null if there is none. */
+  /** Returns the innermost locked method's own transaction; null if there is none. */
   static OwnTransaction ownTransaction() {
     return exists() ? INNERMOST.get().own() : null;
   }

@@ -15,6 +15,7 @@ import org.springframework.aop.ProxyMethodInvocation;
 import org.springframework.aop.framework.Advised;
 import org.springframework.aop.support.AopUtils;
 import org.springframework.aop.support.Pointcuts;
+import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionManager;
 import org.springframework.transaction.interceptor.TransactionAttribute;
@@ -36,7 +37,27 @@ final class JoinedTransactions {
 
   /** Returns the open transactions that a call joins. They keep its lock held after it returns, until they end. */
   static List<SpringTransaction> open(MethodInvocation call, Advisor lockAdvisor) {
-    return all(call, lockAdvisor).stream().filter(joined -> !joined.isOver()).toList();
+    List<SpringTransaction> joined = all(call, lockAdvisor);
+    // A call in a hook can still write on the connection of the finished transaction.
+    if (joined.removeIf(SpringTransaction::isOver)) {
+      SpringTransaction.writable().stream().filter(it -> it.isOfHooks() && !joined.contains(it)).forEach(joined::add);
+    }
+    return joined;
+  }
+
+  /** Refuses a {@code @Transactional} method that would join a finished transaction, from one of its hooks. */
+  static void checkJoinsNoFinished(MethodInvocation call, Advisor lockAdvisor, LockedMethod method) {
+    if (all(call, lockAdvisor).stream().noneMatch(SpringTransaction::isOver)) {
+      return;
+    }
+    Class<?> type = AopUtils.getTargetClass(call.getThis());
+    if (Stream.concat(advisorsOf(proxyOf(call)), advisorsOf(call.getThis())).anyMatch(
+        advisor -> advisor.getAdvice() instanceof TransactionInterceptor interceptor
+            && isAppliedTo(advisor, call, type) && attributeOf(interceptor, call, type) != null)) {
+      throw new IllegalTransactionStateException(method + " was called in a hook or listener of a finished "
+          + "transaction, where a write may never commit; give it @Transactional(propagation = REQUIRES_NEW), or "
+          + "remove @Transactional if it uses no database");
+    }
   }
 
   /** Returns the open transactions that are suspended during a call, which does not see their writes. */
@@ -64,7 +85,7 @@ final class JoinedTransactions {
   }
 
   /** Returns the transactions on whose connections the statements of a call run, also those that are over. */
-  static List<SpringTransaction> all(MethodInvocation call, Advisor lockAdvisor) {
+  private static List<SpringTransaction> all(MethodInvocation call, Advisor lockAdvisor) {
     // Statements run in each open transaction unless its own manager suspends it, also without an annotation.
     List<SpringTransaction> joined = new ArrayList<>(SpringTransaction.bound());
     if (joined.isEmpty()) {
@@ -104,8 +125,12 @@ final class JoinedTransactions {
    * propagation. The target is a proxy too if it is a repository of Spring Data.
    */
   private static Stream<Advisor> advisorsInside(MethodInvocation call, Advisor lockAdvisor) {
-    Object proxy = call instanceof ProxyMethodInvocation proxied ? proxied.getProxy() : null;
-    return Stream.concat(advisorsOf(proxy).dropWhile(advisor -> advisor != lockAdvisor), advisorsOf(call.getThis()));
+    return Stream.concat(
+        advisorsOf(proxyOf(call)).dropWhile(advisor -> advisor != lockAdvisor), advisorsOf(call.getThis()));
+  }
+
+  private static Object proxyOf(MethodInvocation call) {
+    return call instanceof ProxyMethodInvocation proxied ? proxied.getProxy() : null;
   }
 
   private static Stream<Advisor> advisorsOf(Object bean) {

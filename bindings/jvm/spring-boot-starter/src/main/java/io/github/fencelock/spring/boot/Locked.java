@@ -9,14 +9,16 @@ import java.lang.annotation.Target;
 /**
  * Makes each call of a bean's method hold a lock, which the method's arguments may name.
  *
- * <p>The lock is acquired before the method's transaction begins, and released right after its
- * commit or rollback, before its hooks and listeners. It is held until the call ends if other
- * advice, such as a retry, lies between the lock and the transaction, or if an {@code @Async} method
- * returns a future. A listener on that thread then reuses the lock by this annotation, and any other
- * request for it throws a {@link io.github.fencelock.WouldDeadlockException}.
+ * <p>The lock is acquired before the method's transaction begins, and released when the call ends,
+ * after that transaction's hooks and listeners. A listener on that thread that asks for the same
+ * lock gets the method's lease. It has to ask by this annotation if other advice, such as a retry,
+ * lies between the lock and the transaction, if an {@code @Async} method returns a future, or if
+ * {@link #untilCommit} is off. Any other request then throws a {@link
+ * io.github.fencelock.WouldDeadlockException}.
  *
- * <p>If the method runs in its caller's transaction, the lock is held until that one ends, which
- * {@code REQUIRES_NEW} and {@code NOT_SUPPORTED} avoid. If the suspended transaction already keeps
+ * <p>If the method runs in its caller's transaction, the lock is held until that one ends, and until
+ * the hooks and listeners have run that the method has registered. A read-only transaction, {@code
+ * REQUIRES_NEW} and {@code NOT_SUPPORTED} avoid that. If the suspended transaction already keeps
  * the lock, the call throws a {@link io.github.fencelock.WouldDeadlockException}.
  * After a loss of the lease, these transactions
  * roll back, and so does each that begins in the method. A thread that holds the lock by this
@@ -27,9 +29,9 @@ import java.lang.annotation.Target;
  * <p>A call throws the exceptions of {@link io.github.fencelock.Lock#acquire}, and a {@link
  * io.github.fencelock.LockLostException} at its end if the lease was lost. An interrupt ends the
  * wait with a {@link java.util.concurrent.CancellationException}. As with all of Spring's proxies,
- * a call from within the same bean takes no lock. A call that would join a finished transaction,
- * from an {@code afterCommit} hook or a transactional listener, throws an {@code
- * IllegalTransactionStateException}.
+ * a call from within the same bean takes no lock. A {@code @Transactional} method that would join a
+ * finished transaction, from an {@code afterCommit} hook or a transactional listener, throws an
+ * {@code IllegalTransactionStateException}.
  *
  * <p>The application fails to start if you put {@code @Locked} on:
  *

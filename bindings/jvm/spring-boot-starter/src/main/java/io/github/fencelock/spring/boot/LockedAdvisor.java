@@ -77,6 +77,9 @@ final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
     LockedMethod method = find(call.getMethod(), target.getClass());
     String name = method.name(target, call.getArguments());
     List<SpringTransaction> suspended = HAS_TRANSACTIONS ? JoinedTransactions.suspended(call, this) : List.of();
+    if (HAS_TRANSACTIONS && method.untilCommit) {
+      JoinedTransactions.checkJoinsNoFinished(call, this, method);
+    }
     Grant outer = CurrentLease.find(client(), name);
     if (outer != null) {
       outer.lease().check();
@@ -85,19 +88,22 @@ final class LockedAdvisor extends StaticMethodMatcherPointcutAdvisor {
       }
       return proceed(call, method, outer, null);
     }
-    // A future's work may outlast the method's transaction, so the end of that transaction must not release the lock.
+    // A future's work may outlast the method's transaction, so no hook of that transaction may borrow the lease.
     OwnTransaction own = HAS_TRANSACTIONS && !method.returnsAsyncFuture ? JoinedTransactions.own(call, this) : null;
-    Lease lease = method.acquire(client(), name, HAS_TRANSACTIONS ? JoinedTransactions.all(call, this) : List.of());
+    Lease lease = method.acquire(client(), name, HAS_TRANSACTIONS ? JoinedTransactions.open(call, this) : List.of());
     // Release in the same way if the method throws: it may have written, and its caller may still commit that.
     try (AutoCloseable release = () -> release(lease, call, own)) {
       return proceed(call, method, new Grant(client(), lease, method.untilCommit, suspended), own);
+    } catch (Throwable failure) {
+      if (HAS_TRANSACTIONS) {
+        SpringTransaction.all().forEach(around -> around.noteFailure(List.of(lease)));
+      }
+      throw failure;
     }
   }
 
   private void release(Lease lease, MethodInvocation call, OwnTransaction own) {
-    if (own != null && own.hasEnded()) {
-      own.throwReleaseFailure();
-    } else {
+    if (own == null || !own.hasTakenLease()) {
       lease.closeIn(HAS_TRANSACTIONS ? JoinedTransactions.open(call, this) : List.of());
     }
   }
