@@ -160,6 +160,8 @@ def listen(taken):
 
 fencelock.measurements.subscribe(listen)
 lease = fencelock.connect().lock(sys.argv[1]).acquire()
+# This runs as late as an exit handler that is older than fencelock's import.
+fencelock._process._events.at_exit(lease.release)
 assert acquired.wait(HANG_LIMIT)
 if "gevent" in sys.modules:
     assert gevent.wait(timeout=HANG_LIMIT)
