@@ -18,10 +18,16 @@ from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
 import fencelock
+
+# The connection whose transaction surrounds the current call, if one does.
+DATABASE: ContextVar[Any] = ContextVar("database", default=None)
+# These callbacks do the program's own work, and so use that transaction under the lock.
+QUERYING = {"apply", "compute", "handle", "job"}
 
 
 def report(*event: object) -> None:
@@ -29,6 +35,8 @@ def report(*event: object) -> None:
 
 
 def ask(name: str, *arguments: object) -> object:
+    if name in QUERYING and (connection := DATABASE.get()):
+        connection.exec_driver_sql("SELECT * FROM entry")
     leases = [one for one in arguments if isinstance(one, fencelock.Lease)]
     report(name, *(one for one in arguments if one not in leases))
     if "gevent" in sys.modules:
@@ -71,7 +79,12 @@ def transaction_if_asked() -> Iterator[None]:
     # Imported here, so that the other workers start sooner.
     import sqlalchemy
 
-    with sqlalchemy.create_engine("sqlite://", poolclass=sqlalchemy.NullPool).begin() as connection:
+    # In asyncio, the callbacks run in another thread.
+    options = {"check_same_thread": False}
+    engine = sqlalchemy.create_engine(
+        "sqlite://", poolclass=sqlalchemy.NullPool, connect_args=options
+    )
+    with engine.begin() as connection, DATABASE.set(connection):
         connection.exec_driver_sql("CREATE TABLE entry (id)")
         yield
 

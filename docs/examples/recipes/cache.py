@@ -4,8 +4,8 @@ One caller computes a missing value. The other callers wait for a read lock. So 
 soon as the value is ready. In Python, a local semaphore admits only eight callers per key at a
 time, because hundreds of callers would compete for the GIL and for connections.
 
-The locks have `until_commit=False`, as a database transaction would keep the read lock, and refuse
-the write lock after it.
+The write lock has `until_commit=False`, as `compute` may query in the caller's transaction. That
+transaction would keep the lock, and other callers would wait for its commit.
 
 What can go wrong:
 
@@ -47,7 +47,7 @@ def cached(key: str, compute: Callable[[], str]) -> str:
 def fill(key: str, compute: Callable[[], str]) -> str:
     lock = locks.lock(f"fill:{key}", ttl=10, until_commit=False)
     if (lease := lock.try_acquire()) is None:
-        reader = locks.lock(lock.name, ttl=10, shared=True, until_commit=False)
+        reader = locks.lock(lock.name, ttl=10, shared=True)
         with reader.acquire(timeout=30):
             if (value := read(key)) is not None:
                 return value

@@ -34,7 +34,7 @@ async def cached(key: str, compute: Callable[[], Awaitable[str]]) -> str:
 async def fill(key: str, compute: Callable[[], Awaitable[str]]) -> str:
     lock = locks.lock(f"fill:{key}", ttl=10, until_commit=False)
     if (lease := await lock.try_acquire()) is None:
-        reader = locks.lock(lock.name, ttl=10, shared=True, until_commit=False)
+        reader = locks.lock(lock.name, ttl=10, shared=True)
         async with reader.acquire(timeout=30):
             if (value := await read(key)) is not None:
                 return value

@@ -10,8 +10,8 @@ last less than ten minutes, the recipe refreshes each token after 90 % of its li
 provider's `expires_in` field is not a positive number, the recipe assumes a lifetime of five
 minutes.
 
-The lock has `until_commit=False`, so that other callers get the new token without waiting for the
-holder's database transaction.
+If you change `store` to write in the caller's database transaction, other callers wait for that
+transaction's commit.
 
 The recipe deliberately stores new OAuth tokens without checking the fencing token. A holder that
 has lost its lease may have the only valid refresh token. Instead, the recipe writes the new OAuth
@@ -53,7 +53,7 @@ def access_token(account: str, refresh: Callable[[str], dict[str, Any]]) -> str:
     key = f"oauth:{account}"
     if is_fresh(tokens := json.loads(r[key])):
         return str(tokens["access_token"])
-    lease = locks.lock(f"refresh:{account}", ttl=30, until_commit=False).acquire(timeout=45)
+    lease = locks.lock(f"refresh:{account}", ttl=30).acquire(timeout=45)
     try:
         [old] = fencelock.fenced(r, lease).run(("GET", key))  # an earlier holder may have refreshed
         if not is_fresh(tokens := json.loads(old)):
