@@ -141,7 +141,7 @@ fn a_wait_ends_its_clients_discarded_lease(stage: &Stage) {
 
 fn a_blocked_program_keeps_its_lease(stage: &Stage) {
     // With WebAssembly, a worker thread must start and connect before it can renew. On a busy
-    // machine that takes seconds, as `docs/reference/runtimes.md` says.
+    // machine that takes seconds, as `docs/languages/node.md` says.
     let starts_thread = ["node-wasm", "bun", "deno"].contains(&stage.language(0));
     let ttl = renewed_ttl(stage) * if starts_thread { 3 } else { 1 };
     let (a, b) = (stage.party(0), stage.party(1));

@@ -223,7 +223,6 @@ pub use {
 // The examples in the manual run as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/languages/rust.md")]
-#[doc = include_str!("../../docs/guides/testing.md")]
 struct ManualDoctests;
 
 /// The time after which a unit test counts as hung.

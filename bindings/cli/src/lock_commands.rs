@@ -1,4 +1,16 @@
 //! `fencelock show`, `ls` and `release`.
+//!
+//! - Long lists are truncated, and the command says so. `ls` prints at most 1,000 locks
+//!   (`--limit`). `show` prints at most 100 holders and 100 waiters. In JSON, look for the fields
+//!   `list_truncated` (on the last lock), `holders_truncated` and `queue_truncated`.
+//! - Dead waiters are included in the count that `ls` shows, until another client removes them from
+//!   the queue. `show` and `top` omit dead waiters, with two exceptions. On `ZooKeeper`, a dead
+//!   waiter is shown until its session ends. On Kubernetes, a dead waiter is shown until the lock
+//!   is next granted.
+//! - If the store's file or PostgreSQL schema does not exist yet, `show` and `ls` say so on
+//!   standard error, and exit with 0. `show --json` then includes a `store_missing` field, and
+//!   `top` shows a notice in its header. `release` also reports a missing file, and doesn't create
+//!   it.
 
 use std::io::{IsTerminal, stdin};
 use std::time::Duration;

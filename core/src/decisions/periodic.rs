@@ -5,6 +5,27 @@
 //! and a late one shifts it. This is the rate limiter GCRA.
 //!
 //! The due time is in the label of one long-lived done marker, which each success replaces.
+//!
+//! - Simpler rules fail. If an hourly job had to wait a full hour after each run, a timer that
+//!   fires slightly early would miss its run. That would happen to a fifth or more of the runs. If
+//!   the wait were only 50 minutes, hosts whose timers fire at different times could run the job
+//!   every 50 minutes. A rule such as "once per calendar hour" lets a job run at 9:59:59 and again
+//!   at 10:00:00.
+//! - The due time is stored as a timestamp. If the client computed the due time from a TTL, each
+//!   run would add the network's latency to the schedule. Eventually the job would miss a run.
+//! - To replace a done marker, the client must send that marker's id. So a request that the network
+//!   has delayed can't overwrite a newer marker.
+//! - With `--once-every`, a job counts as done for half a period. A whole period would be too long,
+//!   because cron might start an hourly job at 9:00:05 and again at 10:00:01, less than an hour
+//!   later.
+//! - Two successful runs start at least half a period apart. `every` tolerates a scheduler that
+//!   fires early or late, as long as the total variation is less than half a period. On Kubernetes,
+//!   `every` tolerates 2 s less variation. If a run or a retry starts more than half a period
+//!   behind schedule, the next scheduled call might come too soon and be skipped.
+//! - If the store's clock jumps by more than half a period, one run can start early. A `file:`
+//!   store uses the host's clock.
+//! - While hosts use different periods for one job, for example during a deploy, the shortest
+//!   period applies.
 
 use std::sync::Arc;
 use std::time::Duration;

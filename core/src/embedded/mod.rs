@@ -4,6 +4,27 @@
 //! The rules are those of the [`ledger`], over the SQL in `tables.rs`. A transaction takes some
 //! 15 µs, so each caller runs its own, on its own thread. A file in `windows/` takes the place of
 //! the one with its name.
+//!
+//! Waiters are served in the order in which they reach the file. If one process makes thousands of
+//! acquire calls at once, a later call can join the queue before an earlier call.
+//!
+//! Some calls get slower as a lock gets more holders. To acquire a semaphore slot, fencelock reads
+//! the numbers of all taken slots. These calls read every holder's record: an inspection, a
+//! timeout, an acquire that finds no room for another holder, and a request by one of the first
+//! four waiters.
+//!
+//! Setting the clock doesn't affect leases, because they measure the time since boot. After the
+//! system clock is changed, a job scheduled with `every` may run early once. If a lease ends while
+//! the machine sleeps, its holder is notified when the machine wakes. If a process is stopped
+//! (`SIGSTOP`) or calls `exec`, its leases end after their TTL. If the disk is full, an acquire
+//! fails with `Unavailable`, and held leases expire because they can't be renewed.
+//!
+//! All processes must see the same system uptime, so fencelock refuses a process whose time
+//! namespace (`unshare --time`) gives it a different uptime from the other processes. Closing all
+//! descriptors without a fork makes `file:` stores fail with an error in that process.
+//!
+//! On Windows, a path has at most 240 characters. Network shares and mapped drives are refused. A
+//! store in use can't be deleted or renamed.
 
 #[cfg_attr(windows, path = "windows/blocking_process.rs")]
 mod blocking_process;

@@ -1,6 +1,8 @@
 /**
  * Writes releases at once instead of in batches, for a process that may be about to die. An exit handler or a signal's listener
  * can't await a release, and may kill the process next, as the package signal-exit does.
+ *
+ * That covers about 60 releases on Redis and one on PostgreSQL, but no lock whose owner token the program has supplied.
  */
 
 import { executionAsyncResource } from "node:async_hooks";

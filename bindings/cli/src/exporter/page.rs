@@ -1,4 +1,17 @@
 //! The exporter's metrics.
+//!
+//! - The `fencelock_lock_…` metrics carry the lock's name in the `fencelock_lock` label. Only each
+//!   group's top ten (`--top`) by wait, hold and queue get these metrics.
+//! - Short-lived locks get no series of their own. A lock can get its own series once a hold or a
+//!   wait has lasted 10 s (`--top-after`). A lock with ten or more waiters can get its own series
+//!   at once. A lock can also get a series if every scrape in the last 10 s has found at least two
+//!   waiters.
+//! - `fencelock_job_last_success_timestamp_seconds` and `fencelock_job_period_seconds` describe
+//!   each job that uses `every`. The job's name is in the label `fencelock_lock`. If there are more
+//!   than 1,000 jobs, the 1,000 most overdue are shown.
+//! - To measure waits, the exporter reads at most 400 queues in each group. Of the locks that have
+//!   waiters, the exporter picks the 200 with the most waiters, plus the 200 that have been held
+//!   for the longest time.
 
 use std::time::Duration;
 

@@ -8,6 +8,17 @@
 //! On Linux we adopt orphans, so every member stays our descendant. On macOS an orphan becomes a
 //! child of init, so the family is *tracked*: we remember the members that a scan has found, and
 //! count all processes in their groups. Without a terminal, the command leads such a group.
+//!
+//! What the search on macOS can miss:
+//!
+//! - In a terminal, `fencelock` can miss a background process whose parent exits quickly. An
+//!   example is `sh -c 'worker &'`.
+//! - Without a terminal (under cron or launchd), `fencelock` also finds most background processes
+//!   whose parent has exited. It can miss only those that have left the command's process group.
+//!   For example, `timeout` starts a group of its own, as in `sh -c 'timeout 60 worker &'`.
+//! - If someone kills the watchdog process `command-guard`, `fencelock` kills the command.
+//!   Processes that the command started in the last second or so might survive. If `fencelock` and
+//!   `command-guard` are killed at the same time, the command keeps running.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, HashSet};

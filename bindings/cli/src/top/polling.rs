@@ -2,6 +2,9 @@
 //!
 //! One thread lists all locks, which takes seconds if there are many. Another thread refreshes the
 //! locks that are on the screen.
+//!
+//! The LONGEST column shows how long a lock's oldest waiter has waited. `top` knows this value only
+//! for the locks on the screen and the 256 locks with the most waiters.
 
 use std::cmp::Reverse;
 use std::sync::mpsc::Sender;

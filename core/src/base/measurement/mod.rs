@@ -1,4 +1,28 @@
 //! What the engine measures: the one list of instruments for every language, and single measurements.
+//!
+//! - The outcome `busy` means that `try_acquire`, or an acquire with a timeout of 0, found the lock
+//!   taken. An acquire that is ended by an external time limit, such as `asyncio.timeout`,
+//!   `gevent.Timeout` or `AbortSignal.timeout`, counts as `cancelled`. If a caller cancels just as
+//!   the lock is granted, the metrics record a lease with a very short hold time.
+//! - A wait begins when the client sends its request to join the queue. So `wait.duration` omits
+//!   the time that the client spends reconnecting before it can join. `acquire.duration` includes
+//!   that time.
+//! - A call for several locks counts as one acquire for each lock. With the `linger` option, an
+//!   acquire is counted even if it sends no request to the server.
+//! - One `renew` request renews many leases. `request.duration` includes a release only if the
+//!   caller waits for the server's response.
+//! - Leases and waits that began before metrics were switched on are missing from `lease.active`
+//!   and `waiter.active`. A forked child reports only its own locks, but inherits the totals that
+//!   the metrics library had accumulated before the fork.
+//!
+//! The attribute `operation` is `acquire`, `release`, `renew`, `inspect`, `force_release`, or one
+//! of these values:
+//!
+//! - `poll`: a waiter checks the queue.
+//! - `withdraw`: a waiter leaves the queue.
+//! - `replicate`: the client renews a lease, and waits for replicas.
+//! - `turn`: a request for a new fencing token, for a lock that the client is keeping because of
+//!   `linger`. This request also renews the lock.
 
 mod batch;
 mod json;

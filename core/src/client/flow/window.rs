@@ -1,4 +1,8 @@
 //! Sizes the window of one server: how many requests may be in flight to it.
+//!
+//! To keep a distant server busy, a client needs many requests in flight. On a slow server, that
+//! many requests would delay the renewals. So while the client holds short leases, a window has a
+//! fast start only if their renewals can pass it on a second connection.
 
 use std::collections::VecDeque;
 use std::time::Duration;

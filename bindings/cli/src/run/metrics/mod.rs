@@ -2,6 +2,19 @@
 //!
 //! Several runs may share the file, as cron can start one while another is still running. So each
 //! run updates only its own values, and preserves the rest.
+//!
+//! The `--metrics` file is replaced when a run begins, when the run starts its command, and when
+//! the run ends.
+//!
+//! - The label `fencelock_outcome` is `success`, `failure`, `done`, `busy`, `timeout`,
+//!   `unavailable`, `lost`, `signal`, `killed` or `error`. `done` means that the job didn't need to
+//!   run, according to `--every` or `--once-every`. `busy` means that a run with `-n` found the
+//!   lock taken. `lost` means that the lock was lost, or that `--max-hold` elapsed.
+//! - A run that is skipped doesn't overwrite the metrics of a run in progress.
+//! - If the `fencelock` process is killed, the metrics still show its run as in progress. When the
+//!   job next starts on that host, `fencelock` marks the interrupted run as `killed`.
+//! - The metrics file's folder must be writable. Otherwise the run exits with code 74 before it
+//!   takes the lock. A later failure to write the file doesn't change the exit code.
 
 #[cfg_attr(windows, path = "../windows/files.rs")]
 mod files;

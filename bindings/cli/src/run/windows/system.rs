@@ -1,4 +1,11 @@
 //! The Windows-specific parts of `run`. `../system.rs` has the same names.
+//!
+//! - Ctrl-C reaches the command, even if you launch `fencelock` with `start /b`. If the console
+//!   closes, the command has a few seconds to end, and then the lock is released.
+//! - Exit codes have 32 bits. After Ctrl-C or a crash, the exit code starts with `0xC`.
+//! - `fencelock` searches for your command as `cmd` does: first in the current folder, then on
+//!   `PATH`, including `.cmd` and `.bat` files. For a built-in command or a pipe, write
+//!   `-- cmd /c "a | b"`.
 
 use std::fs::File;
 
