@@ -221,13 +221,11 @@ def _gevent_will_run_this_thread(gevent: Any) -> bool:  # noqa: ANN401
 
 def current_hub() -> Hub | None:
     """Returns the hub for the calling greenlet's waits; None: the thread may block."""
-    # gevent and eventlet both import `greenlet`, so without it there is no hub.
-    greenlet = sys.modules.get("greenlet")
-    library = None if greenlet is None else _find_hub()
-    if greenlet is None or library is None:
+    has_library = "gevent.hub" in sys.modules or "eventlet.hubs" in sys.modules
+    if not has_library or (library := _find_hub()) is None:
         return None
     hub_class, hub, hub_greenlet = library
-    if greenlet.getcurrent() is hub_greenlet:
+    if sys.modules["greenlet"].getcurrent() is hub_greenlet:
         # The caller is a callback of the hub, which can't switch to another greenlet.
         return None
     our_hub = _hubs.get(hub)

@@ -9,8 +9,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from contextvars import ContextVar, Token
-from typing import TYPE_CHECKING, Self
-from weakref import WeakKeyDictionary
+from typing import TYPE_CHECKING, Final, Self
 
 from fencelock._scopes._tracking import is_in_event_loop
 from fencelock.errors import LossReason, NotHeldError
@@ -20,8 +19,8 @@ if TYPE_CHECKING:
 
 _guards: ContextVar[tuple[CommitGuard, ...]] = ContextVar("fencelock.commits", default=())
 
-_guards_at_begin: WeakKeyDictionary[object, list[CommitGuard]] = WeakKeyDictionary()
-"""For each connection, the blocks in which its open transaction has begun."""
+_GUARDS_AT_BEGIN: Final = "_fencelock_guards"
+"""The attribute of a connection that has the blocks in which its open transaction has begun."""
 
 
 class CommitGuard:
@@ -67,15 +66,14 @@ def check_not_lost(lease: LeaseBase) -> None:
 
 def note_transaction(connection: object, *, is_open: bool) -> None:
     """Records that a transaction has begun or ended. The hooks of the ORMs call this."""
-    if is_open and _guards.get():
-        _guards_at_begin[connection] = _active_guards()
-    else:
-        _guards_at_begin.pop(connection, None)
+    vars(connection)[_GUARDS_AT_BEGIN] = _active_guards() if is_open and _guards.get() else ()
 
 
 def before_commit(connection: object) -> None:
     """Raises `LockLostError` if the caller must not commit. The hooks of the ORMs call this."""
-    cancelled = [guard for guard in _guards_at_begin.pop(connection, ()) if guard._is_cancelled]
+    if not ((at_begin := vars(connection).pop(_GUARDS_AT_BEGIN, ())) or _guards.get()):
+        return
+    cancelled = [guard for guard in at_begin if guard._is_cancelled]
     guards = _active_guards() + ([] if is_in_event_loop() else cancelled)
     for guard in guards:
         check_not_lost(guard.lease)

@@ -199,9 +199,9 @@ class Hold:
             if self.has_used(one) and all(task.done() for task in holder.children.get(one.weak, ()))
         ]
 
-    def find_own(self) -> list[Transaction]:
-        """Returns the open transactions of the caller that releases, and of its threads."""
-        found = _callers.find_entered()
+    def find_delegated(self) -> list[Transaction]:
+        """Returns the open transactions of the releasing caller's threads, or of its submitter."""
+        found: list[Transaction] = []
         if follows_children:
             if (own := _callers.find_own()) is not None:
                 created = own.transactions.find_open()

@@ -65,11 +65,16 @@ def _find_keepers(lease: LeaseBase, *, is_by_holder: bool = True) -> list[Transa
     The caller joins them, apart from those that it has only inherited.
     """
     hold, key = lease._hold, lease._lock._key
-    own = hold.find_own() if is_by_holder else [one for weak in hold.around if (one := weak())]
+    if is_by_holder:
+        entered = _callers.find_entered()
+        own = [*entered, *hold.find_delegated()]
+    else:
+        entered = own = [one for weak in hold.around if (one := weak())]
     related = [one for one in dict.fromkeys([*hold.find_reported(), *own]) if not one.has_ended]
     found = [each for one in related for each in one.find_keepers(key, hold.began)]
     for one in found:
-        one.join()
+        if one not in entered:
+            one.join()
     if hold.has_changed_hands():
         inherited = _callers.find_inherited()
         found += [each for one in inherited for each in one.find_keepers(key, hold.began)]
