@@ -9,10 +9,12 @@ import uuid
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from functools import partial
 from typing import Any
 
 import django
 import fencelock
+import fencelock.aio
 import psycopg
 import pytest
 import sqlalchemy
@@ -187,21 +189,28 @@ def test_a_job_is_not_done_if_postgres_turns_the_commit_into_a_rollback(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     if not has_status:
-        monkeypatch.setattr("fencelock._frameworks._sqlalchemy.has_failed", lambda _: None)
+        monkeypatch.setattr("fencelock._frameworks._sqlalchemy.is_aborted", lambda _: None)
     framework, tick = FRAMEWORKS[name](database_url), uuid.uuid4().hex
 
-    async def fail_after_job() -> None:
+    async def fail_after_job(locks: Any) -> None:
         async with framework.begin() as handle:
-            await framework.insert(handle, tick)
-            assert client.once("failed", tick, lambda: None)
+            # Only a transaction that the job has used delays its done marker.
+            if framework.is_async:
+                assert await locks.once("failed", tick, partial(framework.insert, handle, tick))
+            else:
+                assert locks.once("failed", tick, lambda: finish(framework.insert(handle, tick)))
             with pytest.raises(Exception, match="division by zero"):
                 await framework.execute(handle, "SELECT 1 / 0")
 
+    async def fail_in_asyncio() -> None:
+        async with fencelock.aio.connect(redis_of_module) as locks:
+            await fail_after_job(locks)
+
     with fencelock.connect(redis_of_module) as client:
         if framework.is_async:
-            asyncio.run(fail_after_job())
+            asyncio.run(fail_in_asyncio())
         else:
-            finish(fail_after_job())
+            finish(fail_after_job(client))
         assert client.once("failed", tick, lambda: None)
 
 
