@@ -3,12 +3,14 @@ package io.github.fencelock
 import io.github.fencelock.clients.SpringKeys
 import io.github.fencelock.clients.isA
 import java.util.UUID
+import java.util.concurrent.atomic.AtomicBoolean
 
 /**
  * How many characters of the lock's name begin the key of a probe, so that an ACL treats that key like the lock's. A
  * probe is a short-lived key that the Redis client writes, and that fencelock must then find.
  */
 private const val PROBE_NAME_LENGTH = 100
+private const val OWNER_TOKEN_DIGITS = 22
 
 /**
  * Checks that a drop-in, which replaces another lock library, sees the same keys as Spring's Redis client. fencelock
@@ -22,6 +24,8 @@ private const val PROBE_NAME_LENGTH = 100
 public class KeyCheck(redis: Any, private val client: Client) {
     private val keys = if (redis.isA("org.springframework.data.redis.")) SpringKeys(redis) else null
     private val firstPlace = keys?.place()
+
+    private val isNew = AtomicBoolean(true)
 
     @Volatile
     private var isSettled = false
@@ -48,8 +52,12 @@ public class KeyCheck(redis: Any, private val client: Client) {
 
     /** Returns whether fencelock finds a key that the Redis client writes; null if that can't be told. */
     private fun compare(keys: SpringKeys, name: String): Boolean? {
-        val token = UUID.randomUUID().toString()
-        val key = "${name.take(PROBE_NAME_LENGTH)}:fl:probe:$token"
+        val random = UUID.randomUUID().toString().replace("-", "").take(OWNER_TOKEN_DIGITS)
+        val key = "${name.take(PROBE_NAME_LENGTH)}:fl:probe:$random"
+        // The value has the form of an owner token, as deleting any other takes two round trips.
+        val token = "fl1-$random"
+        // Any request makes fencelock connect while the Redis client writes. The release below reports a failure.
+        if (isNew.getAndSet(false)) Thread.startVirtualThread { runCatching { client.inspectBlocking(key) } }
         if (keys.writeIfAbsent(key, token) != true) return null
         try {
             if (OwnerToken(client, key, token.toByteArray()).release()) return true
