@@ -216,7 +216,7 @@ impl Task {
         if uses(rng, Feature::FixedExpiry, 4) {
             task.settings = LockSettings { expiry: Some(Expiry::After(ttl)), ..Default::default() };
             task.extends = rng.one_in(2);
-            task.settings.poll_interval = id.is_multiple_of(3).then_some(ms(40));
+            task.settings.poll_interval = id.index.is_multiple_of(3).then_some(ms(40));
             if uses(rng, Feature::ChosenToken, 2) {
                 task.settings.token = Some(format!("chosen-{id}-{now:?}").as_bytes().into());
             }
