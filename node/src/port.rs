@@ -147,7 +147,7 @@ impl Port {
     #[napi(catch_unwind)]
     pub fn end(&self) {
         if self.0.stop_operations() {
-            self.0.close_clients(|client, closed| client.begin_close_at_exit(closed));
+            self.0.close_clients(blocking::Client::begin_close_at_exit);
             // No loop reads this queue. Without it, a late release would not begin.
             self.0.queue.replace(Completions::new().ok());
         }

@@ -160,7 +160,7 @@ mod ci {
         let [sound, busy, lending, idle] = [(); 4].map(|()| Transaction::default());
         let shared = take(&lock("shared", 3));
         assert!(Transaction::keep(&[&sound, &idle], &shared).unwrap());
-        let spared = [shared, keep(&busy, &lock("busy", 3)), keep(&lending, &lock("lent", 3))];
+        let unaffected = [shared, keep(&busy, &lock("busy", 3)), keep(&lending, &lock("lent", 3))];
         assert!(Transaction::lend(&[&lending], &lock("lent", 3)).unwrap().is_some());
         // Its longer TTL makes this lease the last to end, if all were abandoned.
         let abandoned = keep(&idle, &lock("idle", 5));
@@ -171,7 +171,7 @@ mod ci {
         busy.note_busy();
         eventually("the lock is free", || client.inspect("idle").unwrap().holder.is_none());
         assert!(failed_at.elapsed() >= Duration::from_secs(30) && !abandoned.0.is_held());
-        assert!(spared.iter().all(|lease| lease.0.is_held()));
+        assert!(unaffected.iter().all(|lease| lease.0.is_held()));
         let error = idle.check_with(None).unwrap_err();
         assert!(error.to_string().contains("idle for 30 s"), "{error}");
     }
