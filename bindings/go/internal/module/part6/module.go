@@ -21,7 +21,1080 @@ const (
 	maxMem = 65536
 )
 
+func (m *Module) Mfn967(v0, v1 int32) int32 {
+	var v2 int32
+	mem := m.Mmemory
+	t0 := int32(load32(mem, uint64(uint32(v0))))
+	v0 = t0
+	{
+		t1 := int32(load32(mem, uint64(uint32(v1))+8))
+		v2 = t1
+		if v2&int32(0x2000000) != 0 {
+			t4 := m.Mfn520(v0, v1)
+			return t4
+		}
+		{
+			if v2&int32(0x4000000) != 0 {
+				t3 := m.Mfn519(v0, v1)
+				return t3
+			}
+			t2 := m.Mfn518(v0, v1)
+			return t2
+		}
+	}
+}
+func (m *Module) Mfn981(v0 int32) {
+	var v1 int32
+	mem := m.Mmemory
+	{
+		t0 := int32(mem[uint64(uint32(v0))+52])
+		switch t0 {
+		default:
+			return
+		case 0:
+			t1 := int32(load32(mem, uint64(uint32(v0))+36))
+			m.Mfn752(t1)
+			mem = m.Mmemory
+			t2 := int32(load32(mem, uint64(uint32(v0))+32))
+			v1 = t2
+			t3 := int32(load32(mem, uint64(uint32(v1))))
+			t4 := v1
+			v1 = t3
+			store32(mem, uint64(uint32(t4)), uint32(v1+int32(-1)))
+			if v1 != int32(1) {
+				return
+			}
+			v0 = v0 + int32(32)
+			goto l3
+		case 3:
+			t5 := int32(load32(mem, uint64(uint32(v0))+36))
+			m.Mfn752(t5)
+			mem = m.Mmemory
+			t6 := int32(load32(mem, uint64(uint32(v0))+32))
+			v1 = t6
+			t7 := int32(load32(mem, uint64(uint32(v1))))
+			t8 := v1
+			v1 = t7
+			store32(mem, uint64(uint32(t8)), uint32(v1+int32(-1)))
+			if v1 != int32(1) {
+				return
+			}
+			v0 = v0 + int32(32)
+		}
+	}
+l3:
+	m.Mfn305(v0)
+}
+func (m *Module) Mfn982(v0 int32) {
+	t0 := int32(m.Mmemory[uint64(uint32(v0))+120])
+	switch t0 {
+	case 3:
+		v0 = v0 + int32(56)
+		fallthrough
+	case 0:
+		m.Mfn981(v0)
+		fallthrough
+	default:
+	}
+}
+func (m *Module) Mfn980(v0 int32) {
+	t0 := int32(m.Mmemory[uint64(uint32(v0))+184])
+	switch t0 {
+	case 0:
+		m.Mfn981(v0)
+		return
+	case 3:
+		m.Mfn982(v0 + int32(56))
+		fallthrough
+	default:
+	}
+}
+func (m *Module) Mfn984(v0, v1, v2 int32) {
+	var v3, v4, v5, v6, v7, v8 int32
+	t0 := m.Mg0
+	v3 = t0 - int32(16)
+	m.Mg0 = v3
+	mem := m.Mmemory
+	{
+		{
+			t1 := int32(load32(mem, uint64(uint32(v1))))
+			v4 = t1
+			if v4 == 0 {
+				m.Mfn193(int32(571532), int32(43), int32(571556))
+				mem = m.Mmemory
+				panic("wasm2go: unreachable")
+			}
+			{
+				{
+					{
+						t2 := m.Mfn985(v2)
+						mem = m.Mmemory
+						v5 = t2
+						if v5&int32(255) != int32(2) {
+							goto l1
+						}
+						v6 = int32(0)
+						goto l2
+					}
+				l1:
+					if v5&int32(1) != 0 {
+						store32(mem, uint64(uint32(v0)), uint32(i32(-3)))
+						goto l12
+					}
+					v6 = int32(uint32(v5&int32(256)) >> 8)
+					v7 = int32(uint32(v5&int32(0xff0000)) >> 16)
+				l2:
+					t3 := int32(load32(mem, uint64(uint32(v4))+40))
+					v8 = t3
+					if v8&int32(2) != 0 {
+						goto l4
+					}
+					v5 = int32(-2)
+					if v8&int32(4) != 0 {
+						goto l5
+					}
+					{
+						{
+							{
+								v5 = v8 & int32(1)
+								if v5 == 0 {
+									goto l6
+								}
+								t4 := int32(load32(mem, uint64(uint32(v4+int32(36)))))
+								t5 := int32(load32(mem, uint64(uint32(v2))+4))
+								if t4 != t5 {
+									goto l7
+								}
+								t6 := int32(load32(mem, uint64(uint32(v4))+32))
+								t7 := int32(load32(mem, uint64(uint32(v2))))
+								if t6 != t7 {
+									goto l7
+								}
+							}
+						l6:
+							if v5 == 0 {
+								goto l8
+							}
+							goto l9
+						l7:
+							t8 := int32(load32(mem, uint64(uint32(v4))+40))
+							t9 := v4
+							v5 = t8
+							store32(mem, uint64(uint32(t9))+40, uint32(v5&int32(-2)))
+							if v5&int32(2) != 0 {
+								t20 := int32(load32(mem, uint64(uint32(v4))+8))
+								v5 = t20
+								store32(mem, uint64(uint32(v4))+8, uint32(i32(-2)))
+								t21 := int32(load32(mem, uint64(uint32(v4))+40))
+								store32(mem, uint64(uint32(v4))+40, uint32(t21|int32(1)))
+								if v5 == int32(-2) {
+									goto l5
+								}
+								t22 := int32(load32(mem, uint64(uint32(v4))+20))
+								store32(mem, uint64(uint32(v0))+12, uint32(t22))
+								t23 := int64(load64(mem, uint64(uint32(v4))+12))
+								store64(mem, uint64(uint32(v0))+4, uint64(t23))
+								goto l5
+							}
+							t10 := int32(load32(mem, uint64(uint32(v4+int32(36)))))
+							t11 := int32(load32(mem, uint64(uint32(v4))+32))
+							t12 := int32(load32(mem, uint64(uint32(t11))+12))
+							m.Mt0[uint(t12)].(func(int32))(t10)
+							mem = m.Mmemory
+						}
+					l8:
+						t13 := int32(load32(mem, uint64(uint32(v2))+4))
+						t14 := int32(load32(mem, uint64(uint32(v2))))
+						t15 := int32(load32(mem, uint64(uint32(t14))))
+						m.Mt0[uint(t15)].(func(int32, int32))(v3+int32(8), t13)
+						mem = m.Mmemory
+						t16 := int64(load64(mem, uint64(uint32(v3))+8))
+						store64(mem, uint64(uint32(v4))+32, uint64(t16))
+						t17 := int32(load32(mem, uint64(uint32(v4))+40))
+						t18 := v4
+						v2 = t17
+						store32(mem, uint64(uint32(t18))+40, uint32(v2|int32(1)))
+						if v2&int32(2) == 0 {
+							goto l9
+						}
+						t19 := int32(load32(mem, uint64(uint32(v4))+8))
+						v2 = t19
+						v5 = int32(-2)
+						store32(mem, uint64(uint32(v4))+8, uint32(i32(-2)))
+						if v2 == int32(-2) {
+							goto l5
+						}
+						goto l11
+					}
+				}
+			l4:
+				t24 := int32(load32(mem, uint64(uint32(v4))+8))
+				v2 = t24
+				v5 = int32(-2)
+				store32(mem, uint64(uint32(v4))+8, uint32(i32(-2)))
+				if v2 == int32(-2) {
+					goto l5
+				}
+			}
+		l11:
+			t25 := int32(load32(mem, uint64(uint32(v4))+20))
+			store32(mem, uint64(uint32(v0))+12, uint32(t25))
+			t26 := int64(load64(mem, uint64(uint32(v4))+12))
+			store64(mem, uint64(uint32(v0))+4, uint64(t26))
+			v5 = v2
+			goto l5
+		}
+	l5:
+		store32(mem, uint64(uint32(v0)), uint32(v5))
+		if v5 == int32(-3) {
+			goto l12
+		}
+		t27 := int32(load32(mem, uint64(uint32(v4))))
+		t28 := v4
+		v0 = t27
+		store32(mem, uint64(uint32(t28)), uint32(v0+int32(-1)))
+		{
+			if v0 != int32(1) {
+				goto l13
+			}
+			t29 := int32(load32(mem, uint64(uint32(v1))))
+			m.Mfn759(t29)
+			mem = m.Mmemory
+		}
+	l13:
+		store32(mem, uint64(uint32(v1)), uint32(0))
+		goto l12
+	}
+l9:
+	store32(mem, uint64(uint32(v0)), uint32(i32(-3)))
+	if v6 == 0 {
+		goto l12
+	}
+	mem[uint64(uint32(i32(0)))+788069] = byte(v7)
+	mem[uint64(uint32(i32(0)))+788068] = byte(i32(1))
+l12:
+	m.Mg0 = v3 + int32(16)
+}
+func (m *Module) Mfn983(v0, v1 int32) int32 {
+	var v2, v3, v4, v5, v6, v7, v8 int32
+	t0 := m.Mg0
+	v2 = t0 - int32(160)
+	m.Mg0 = v2
+	mem := m.Mmemory
+	{
+		{
+			{
+				{
+					{
+						{
+							{
+								{
+									{
+										{
+											{
+												t1 := int32(mem[uint64(uint32(v0))+184])
+												switch t1 {
+												case 1:
+													m.Mfn579(int32(296432))
+													mem = m.Mmemory
+													panic("wasm2go: unreachable")
+												case 2:
+													goto l2
+												case 3:
+													v3 = v0 + int32(56)
+													v4 = v0 + int32(176)
+													{
+														t2 := int32(mem[uint64(uint32(v0))+176])
+														switch t2 {
+														case 1:
+															m.Mfn579(int32(296292))
+															mem = m.Mmemory
+															panic("wasm2go: unreachable")
+														case 2:
+															goto l2
+														default:
+															goto l4
+														case 3:
+															t3 := int32(load32(mem, uint64(uint32(v0))+172))
+															t4 := int32(load32(mem, uint64(uint32(t3))))
+															v5 = t4
+															goto l7
+														}
+													}
+												default:
+													v3 = v0 + int32(56)
+													memory_copy(mem, uint32(v3), uint32(v0), uint32(56))
+													mem[uint64(uint32(v0))+176] = byte(i32(0))
+													v4 = v0 + int32(176)
+												}
+											}
+										l4:
+											v5 = v0 + int32(112)
+											memory_copy(mem, uint32(v5), uint32(v3), uint32(56))
+											store32(mem, uint64(uint32(v0))+172, uint32(v0+int32(168)))
+											store32(mem, uint64(uint32(v0))+168, uint32(v5))
+										l7:
+											t5 := int32(load32(mem, uint64(uint32(v1))))
+											v6 = t5
+											{
+												t6 := int32(mem[uint64(uint32(v5))+52])
+												switch t6 {
+												case 1:
+													m.Mfn579(int32(312280))
+													mem = m.Mmemory
+													panic("wasm2go: unreachable")
+												case 2:
+													goto l2
+												default:
+													goto l8
+												case 3:
+													v7 = v5 + int32(48)
+													{
+														t7 := int32(mem[uint64(uint32(v5))+48])
+														switch t7 {
+														case 1:
+															m.Mfn579(int32(302076))
+															mem = m.Mmemory
+															panic("wasm2go: unreachable")
+														case 2:
+															goto l2
+														default:
+															t8 := int32(load32(mem, uint64(uint32(v5))+40))
+															v1 = t8
+															goto l14
+														case 3:
+															t9 := int32(load32(mem, uint64(uint32(v5))+44))
+															v1 = t9
+															goto l15
+														}
+													}
+												}
+											}
+										}
+									l2:
+										panic("wasm2go: unreachable")
+									l8:
+										mem[uint64(uint32(v5))+48] = byte(i32(0))
+										t10 := v5
+										v1 = v5 + int32(36)
+										store32(mem, uint64(uint32(t10))+40, uint32(v1))
+										v7 = v5 + int32(48)
+									}
+								l14:
+									store32(mem, uint64(uint32(v5))+44, uint32(v1))
+								l15:
+									m.Mfn984(v2+int32(8), v1, v6)
+									mem = m.Mmemory
+									t11 := int32(load32(mem, uint64(uint32(v2))+8))
+									v1 = t11
+									if v1 == int32(-3) {
+										v6 = int32(3)
+										mem[uint64(uint32(v5))+48] = byte(i32(3))
+										mem[uint64(uint32(v5))+52] = byte(i32(3))
+										mem[uint64(uint32(v4))] = byte(i32(3))
+										goto l23
+									}
+									t12 := int32(load32(mem, uint64(uint32(v2))+17))
+									store32(mem, uint64(uint32(v2))+88, uint32(t12))
+									t13 := int32(load32(mem, uint64(uint32(v2))+20))
+									store32(mem, uint64(uint32(v2))+91, uint32(t13))
+									if v1 != int32(-2) {
+										goto l17
+									}
+									t14 := m.Mfn157(int32(5), int32(297256), int32(23), int32(293100), int32(61))
+									mem = m.Mmemory
+									v4 = t14
+									mem[uint64(uint32(v4))+81] = byte(i32(1))
+									v8 = int32(0)
+									v6 = int32(-1)
+									goto l18
+								}
+							l17:
+								t15 := int32(mem[uint64(uint32(v2))+16])
+								v8 = t15
+								t16 := int32(load32(mem, uint64(uint32(v2))+12))
+								v4 = t16
+								t17 := int32(load32(mem, uint64(uint32(v2))+91))
+								store32(mem, uint64(uint32(v2))+123, uint32(t17))
+								t18 := int32(load32(mem, uint64(uint32(v2))+88))
+								store32(mem, uint64(uint32(v2))+120, uint32(t18))
+								v6 = v1
+							}
+						l18:
+							mem[uint64(uint32(v7))] = byte(i32(1))
+							mem[uint64(uint32(v2))+136] = byte(v8)
+							store32(mem, uint64(uint32(v2))+132, uint32(v4))
+							t19 := int32(load32(mem, uint64(uint32(v2))+120))
+							store32(mem, uint64(uint32(v2))+137, uint32(t19))
+							t20 := int32(load32(mem, uint64(uint32(v2))+123))
+							store32(mem, uint64(uint32(v2))+140, uint32(t20))
+							store32(mem, uint64(uint32(v2))+128, uint32(v6))
+							{
+								if v6 == int32(-1) {
+									v4 = v5 + int32(32)
+									m.Mfn758(v2 + int32(128))
+									mem = m.Mmemory
+									goto l22
+								}
+								v7 = v5 + int32(16)
+								v8 = v5 + int32(24)
+								t21 := int32(load32(mem, uint64(uint32(v2))+136))
+								if t21 == 0 {
+									goto l20
+								}
+								t22 := int32(load32(mem, uint64(uint32(v4))+8))
+								if t22 == 0 {
+									goto l20
+								}
+								t23 := int32(load32(mem, uint64(uint32(v4))+4))
+								v4 = t23
+								t24 := int32(load32(mem, uint64(uint32(v4))+4))
+								t25 := int32(load32(mem, uint64(uint32(v4))))
+								p26 := t24
+								if t25 == int32(-1) {
+									p26 = int32(0)
+								}
+								v6 = p26
+								t27 := int32(load32(mem, uint64(uint32(v4))+8))
+								v4 = t27
+								goto l21
+							}
+						}
+					l20:
+						v6 = int32(0)
+					l21:
+						store32(mem, uint64(uint32(v2))+20, uint32(60))
+						store32(mem, uint64(uint32(v2))+16, uint32(v8))
+						store32(mem, uint64(uint32(v2))+12, uint32(4))
+						store32(mem, uint64(uint32(v2))+8, uint32(v7))
+						m.Mfn166(v2+int32(88), int32(136581), v2+int32(8))
+						mem = m.Mmemory
+						{
+							{
+								p28 := int32(0)
+								if v6 != 0 {
+									p28 = v4
+								}
+								v7 = p28
+								t29 := int32(load32(mem, uint64(uint32(v2))+96))
+								if v7 == t29 {
+									goto l24
+								}
+								v6 = int32(0)
+								t30 := int32(load32(mem, uint64(uint32(v2))+92))
+								v4 = t30
+								goto l25
+							}
+						l24:
+							p31 := int32(1)
+							if v6 != 0 {
+								p31 = v6
+							}
+							t32 := int32(load32(mem, uint64(uint32(v2))+92))
+							v4 = t32
+							t33 := m.Mfn3925(p31, v4, v7)
+							mem = m.Mmemory
+							var p34 int32
+							if t33 == 0 {
+								p34 = 1
+							}
+							v6 = p34
+						}
+					l25:
+						t35 := int32(load32(mem, uint64(uint32(v2))+88))
+						m.Mfn41(t35, v4, int32(1), int32(1))
+						mem = m.Mmemory
+						v4 = v5 + int32(32)
+						m.Mfn762(v2 + int32(128))
+						mem = m.Mmemory
+						if v6 != 0 {
+							goto l26
+						}
+					}
+				l22:
+					t36 := int32(load32(mem, uint64(uint32(v4))))
+					v6 = t36
+					store32(mem, uint64(uint32(v2))+152, uint32(0))
+					store64(mem, uint64(uint32(v2))+144, uint64(0x100000000))
+					store32(mem, uint64(uint32(v2))+92, uint32(572688))
+					store64(mem, uint64(uint32(v2))+96, uint64(0x60000020))
+					t37 := int32(load32(mem, uint64(uint32(v6))+32))
+					v7 = t37
+					store32(mem, uint64(uint32(v2))+88, uint32(v2+int32(144)))
+					t38 := int32(load32(mem, uint64(uint32(v6))+36))
+					t39 := m.Mfn516(v2+int32(88), v7+int32(8), t38)
+					mem = m.Mmemory
+					if t39 != 0 {
+						m.Mfn147(int32(581736), int32(55), v2+int32(159), int32(572712), int32(581792))
+						panic("wasm2go: unreachable")
+					}
+					t40 := int32(load32(mem, uint64(uint32(v2))+152))
+					store32(mem, uint64(uint32(v2))+28, uint32(t40))
+					t41 := int64(load64(mem, uint64(uint32(v2))+144))
+					store64(mem, uint64(uint32(v2))+20, uint64(t41))
+					store32(mem, uint64(uint32(v2))+16, uint32(1000000001))
+					goto l28
+				}
+			l26:
+				t42 := int32(load32(mem, uint64(uint32(v5))+32))
+				v6 = t42
+				t43 := int64(load64(mem, uint64(uint32(v5))+24))
+				store64(mem, uint64(uint32(v2))+112, uint64(t43))
+				t44 := int64(load64(mem, uint64(uint32(v5))+16))
+				store64(mem, uint64(uint32(v2))+104, uint64(t44))
+				t45 := int64(load64(mem, uint64(uint32(v5))+8))
+				store64(mem, uint64(uint32(v2))+96, uint64(t45))
+				t46 := int64(load64(mem, uint64(uint32(v5))))
+				store64(mem, uint64(uint32(v2))+88, uint64(t46))
+				m.Mfn819(v2+int32(8), v6+int32(8), v2+int32(88))
+				mem = m.Mmemory
+			}
+		l28:
+			m.Mfn799(v2 + int32(8))
+			mem = m.Mmemory
+			t47 := int32(load32(mem, uint64(uint32(v5))+36))
+			m.Mfn752(t47)
+			mem = m.Mmemory
+			t48 := int32(load32(mem, uint64(uint32(v5))+32))
+			v6 = t48
+			t49 := int32(load32(mem, uint64(uint32(v6))))
+			t50 := v6
+			v7 = t49
+			store32(mem, uint64(uint32(t50)), uint32(v7+int32(-1)))
+			v6 = int32(1)
+			if v7 != int32(1) {
+				goto l29
+			}
+			m.Mfn305(v4)
+			mem = m.Mmemory
+		l29:
+			mem[uint64(uint32(v5))+52] = byte(i32(1))
+			m.Mfn981(v0 + int32(112))
+			mem = m.Mmemory
+			mem[uint64(uint32(v0))+176] = byte(i32(1))
+			m.Mfn982(v3)
+			mem = m.Mmemory
+		}
+	l23:
+		mem[uint64(uint32(v0))+184] = byte(v6)
+		m.Mg0 = v2 + int32(160)
+		var p51 int32
+		if v1 == int32(-3) {
+			p51 = 1
+		}
+		return p51
+	}
+}
+func (m *Module) Mfn986(v0, v1, v2 int32) {
+	mem := m.Mmemory
+	{
+		if v2 == 0 {
+			goto l0
+		}
+		t0 := int32(load32(mem, uint64(uint32(v1))+8))
+		if t0 == 0 {
+			goto l0
+		}
+		t1 := int32(load32(mem, uint64(uint32(v1))+4))
+		v2 = t1
+		t2 := int32(load32(mem, uint64(uint32(v2))+4))
+		t3 := int32(load32(mem, uint64(uint32(v2))))
+		p4 := t2
+		if t3 == int32(-1) {
+			p4 = int32(0)
+		}
+		v1 = p4
+		t5 := int32(load32(mem, uint64(uint32(v2))+8))
+		v2 = t5
+		goto l1
+	}
+l0:
+	v1 = int32(0)
+l1:
+	t7 := v0
+	p6 := int32(0)
+	if v1 != 0 {
+		p6 = v2
+	}
+	store32(mem, uint64(uint32(t7))+4, uint32(p6))
+	t9 := v0
+	p8 := int32(1)
+	if v1 != 0 {
+		p8 = v1
+	}
+	store32(mem, uint64(uint32(t9)), uint32(p8))
+}
+func (m *Module) Mfn991(v0, v1 int32) int32 {
+	mem := m.Mmemory
+	t0 := int32(load32(mem, uint64(uint32(v1))))
+	t1 := int32(load32(mem, uint64(uint32(v1))+4))
+	t2 := int32(load32(mem, uint64(uint32(t1))+12))
+	t3 := m.Mt0[uint(t2)].(func(int32, int32, int32) int32)(t0, int32(573936), int32(11))
+	return t3
+}
+func (m *Module) Mfn992(v0 int32) {
+	var v1 int32
+	mem := m.Mmemory
+	t0 := int32(load32(mem, uint64(uint32(v0))))
+	v0 = t0
+	t1 := int32(load32(mem, uint64(uint32(v0))))
+	t2 := v0
+	v1 = t1
+	store32(mem, uint64(uint32(t2)), uint32(v1+int32(-1)))
+	if v1 != int32(1) {
+		return
+	}
+	m.Mfn126(v0)
+}
+func (m *Module) Mfn993(v0, v1 int32) int32 {
+	mem := m.Mmemory
+	t0 := int32(load32(mem, uint64(uint32(v0))))
+	t1 := int32(load32(mem, uint64(uint32(v1))))
+	t2 := int32(load32(mem, uint64(uint32(v1))+4))
+	t3 := m.Mfn994(t0+int32(8), t1, t2)
+	return t3
+}
+func (m *Module) Mfn998(v0 int32) {
+	var v1, v2 int32
+	t0 := m.Mg0
+	v1 = t0 - int32(16)
+	m.Mg0 = v1
+	mem := m.Mmemory
+	{
+		t1 := int32(mem[uint64(uint32(v0))+4])
+		switch t1 {
+		case 2:
+			m.Mfn193(int32(292808), int32(113), int32(0x47774))
+			mem = m.Mmemory
+			panic("wasm2go: unreachable")
+		default:
+			mem[uint64(uint32(v0))+4] = byte(i32(2))
+			m.Mfn686(v1+int32(8), int32(0))
+			mem = m.Mmemory
+			t2 := int32(load32(mem, uint64(uint32(v1))+8))
+			v2 = t2
+			t3 := int32(load32(mem, uint64(uint32(v1))+12))
+			m.Mfn744(t3)
+			mem = m.Mmemory
+			mem[uint64(uint32(v0))+4] = byte(i32(3))
+			store32(mem, uint64(uint32(v0)), uint32(v2))
+			fallthrough
+		case 3:
+			m.Mg0 = v1 + int32(16)
+		}
+	}
+}
+func (m *Module) Mfn1001(v0, v1, v2 int32) {
+	var v3 int32
+	t0 := m.Mg0
+	v3 = t0 - int32(160)
+	m.Mg0 = v3
+	mem := m.Mmemory
+	memory_zero(mem, uint32(v3+int32(60)), uint32(64))
+	store32(mem, uint64(uint32(v3))+124, uint32(0))
+	store64(mem, uint64(uint32(v3))+32, uint64(0))
+	t1 := int32(load32(mem, uint64(uint32(i32(0)))+482516))
+	store32(mem, uint64(uint32(v3))+56, uint32(t1))
+	t2 := int64(load64(mem, uint64(uint32(i32(0)))+0x75ccc))
+	store64(mem, uint64(uint32(v3))+48, uint64(t2))
+	t3 := int64(load64(mem, uint64(uint32(i32(0)))+482500))
+	store64(mem, uint64(uint32(v3))+40, uint64(t3))
+	m.Mfn1002(v3+int32(32), v1, v2)
+	mem = m.Mmemory
+	m.Mfn1003(v3+int32(12), v3+int32(32))
+	mem = m.Mmemory
+	store32(mem, uint64(uint32(v3))+136, uint32(0))
+	store64(mem, uint64(uint32(v3))+128, uint64(0x100000000))
+	store32(mem, uint64(uint32(v3))+144, uint32(572688))
+	store64(mem, uint64(uint32(v3))+148, uint64(0x60000020))
+	store32(mem, uint64(uint32(v3))+140, uint32(v3+int32(128)))
+	{
+		t4 := m.Mfn1004(v3+int32(12), v3+int32(140))
+		mem = m.Mmemory
+		if t4 == 0 {
+			goto l0
+		}
+		m.Mfn147(int32(581736), int32(55), v3+int32(159), int32(572712), int32(581792))
+		mem = m.Mmemory
+		panic("wasm2go: unreachable")
+	}
+l0:
+	t5 := int32(load32(mem, uint64(uint32(v3))+136))
+	store32(mem, uint64(uint32(v0))+8, uint32(t5))
+	t6 := int64(load64(mem, uint64(uint32(v3))+128))
+	store64(mem, uint64(uint32(v0)), uint64(t6))
+	m.Mg0 = v3 + int32(160)
+}
 func (m *Module) Mfn1000(v0, v1 int32) {
+	var v2 int32
+	{
+		t0 := int32(m.Mmemory[uint64(uint32(v1))+31])
+		v2 = t0
+		if uint32(v2) < uint32(32) {
+			goto l0
+		}
+		m.Mfn16(int32(0), v2, int32(31), int32(458348))
+		panic("wasm2go: unreachable")
+	}
+l0:
+	m.Mfn1001(v0, v1, v2)
+}
+func (m *Module) Mfn999(v0, v1 int32) {
+	var v2 int32
+	t0 := m.Mg0
+	v2 = t0 - int32(16)
+	m.Mg0 = v2
+	mem := m.Mmemory
+	{
+		t1 := int32(mem[uint64(uint32(v0))+12])
+		switch t1 {
+		case 2:
+			m.Mfn193(int32(292808), int32(113), int32(0x47774))
+			mem = m.Mmemory
+			panic("wasm2go: unreachable")
+		default:
+			mem[uint64(uint32(v0))+12] = byte(i32(2))
+			m.Mfn1000(v2+int32(4), v1+int32(40))
+			mem = m.Mmemory
+			t2 := int32(load32(mem, uint64(uint32(v2))+12))
+			store32(mem, uint64(uint32(v0))+8, uint32(t2))
+			t3 := int64(load64(mem, uint64(uint32(v2))+4))
+			store64(mem, uint64(uint32(v0)), uint64(t3))
+			mem[uint64(uint32(v0))+12] = byte(i32(3))
+			fallthrough
+		case 3:
+			m.Mg0 = v2 + int32(16)
+		}
+	}
+}
+func (m *Module) Mfn1008(v0 int32) int32 {
+	var v1, v2, v3 int32
+	mem := m.Mmemory
+	{
+		t0 := int32(load32(mem, uint64(uint32(v0))))
+		v1 = t0
+		if v1 != int32(1) {
+			goto l0
+		}
+		t1 := int32(load32(mem, uint64(uint32(v0))+4))
+		if t1 != 0 {
+			goto l0
+		}
+		t2 := int32(load32(mem, uint64(uint32(v0))+8))
+		v2 = t2
+		{
+			t3 := int32(load32(mem, uint64(uint32(v0))+12))
+			v3 = t3
+			if v3 == 0 {
+				goto l1
+			}
+		l2:
+			{
+				t4 := int32(load32(mem, uint64(uint32(v2))+140))
+				v2 = t4
+				v3 = v3 + int32(-1)
+				if v3 != 0 {
+					goto l2
+				}
+			}
+		}
+	l1:
+		store64(mem, uint64(uint32(v0))+8, uint64(0))
+		store32(mem, uint64(uint32(v0))+4, uint32(v2))
+		store32(mem, uint64(uint32(v0)), uint32(1))
+	}
+l0:
+	p5 := int32(0)
+	if v1 != 0 {
+		p5 = v0 + int32(4)
+	}
+	return p5
+}
+func (m *Module) Mfn1006(v0 int32) int32 {
+	var v1, v2, v3, v4, v5 int32
+	mem := m.Mmemory
+	{
+		t0 := int32(load32(mem, uint64(uint32(v0))+32))
+		v1 = t0
+		if v1 != 0 {
+			store32(mem, uint64(uint32(v0))+32, uint32(v1+int32(-1)))
+			{
+				t1 := m.Mfn1008(v0)
+				mem = m.Mmemory
+				v2 = t1
+				if v2 == 0 {
+					m.Mfn133(int32(577336))
+					panic("wasm2go: unreachable")
+				}
+				t2 := int32(load32(mem, uint64(uint32(v2))+4))
+				v0 = t2
+				{
+					t3 := int32(load32(mem, uint64(uint32(v2))+8))
+					v3 = t3
+					t4 := int32(load32(mem, uint64(uint32(v2))))
+					t5 := v3
+					v4 = t4
+					t6 := int32(load16(mem, uint64(uint32(v4))+138))
+					if uint32(t5) >= uint32(t6) {
+						goto l5
+					}
+					v1 = v4
+					goto l3
+				}
+			l5:
+				{
+					t7 := int32(load32(mem, uint64(uint32(v4))+88))
+					v1 = t7
+					if v1 == 0 {
+						m.Mfn133(int32(577288))
+						panic("wasm2go: unreachable")
+					}
+					v0 = v0 + int32(1)
+					t8 := int32(load16(mem, uint64(uint32(v4))+136))
+					v3 = t8
+					v4 = v1
+					t9 := int32(load16(mem, uint64(uint32(v1))+138))
+					if uint32(v3) >= uint32(t9) {
+						goto l5
+					}
+				}
+			l3:
+				if v0 != 0 {
+					goto l6
+				}
+				v0 = v3 + int32(1)
+				v5 = v1
+				goto l7
+			l6:
+				v4 = v1 + v3<<2 + int32(144)
+			l8:
+				{
+					t10 := int32(load32(mem, uint64(uint32(v4))))
+					v5 = t10
+					v4 = v5 + int32(140)
+					v0 = v0 + int32(-1)
+					if v0 != 0 {
+						goto l8
+					}
+				}
+				v0 = int32(0)
+			l7:
+				store32(mem, uint64(uint32(v2))+8, uint32(v0))
+				store32(mem, uint64(uint32(v2))+4, uint32(0))
+				store32(mem, uint64(uint32(v2)), uint32(v5))
+				return v1 + v3<<2 + int32(92)
+			}
+		}
+		return int32(0)
+	}
+}
+func (m *Module) Mfn3887(v0, v1, v2 int32) {
+	var v3, v4, v5, v6, v7, v8 int32
+	t0 := m.Mg0
+	v3 = t0 - int32(288)
+	m.Mg0 = v3
+	mem := m.Mmemory
+	store32(mem, uint64(uint32(v3))+8, uint32(v1))
+	store32(mem, uint64(uint32(v3))+268, uint32(0))
+	if v1 == 0 {
+		goto l0
+	}
+	v4 = int32(0)
+l20:
+	{
+		{
+			{
+				if v2 != 0 {
+					goto l11
+				}
+				t1 := int32(mem[uint64(uint32(v0))])
+				v5 = t1
+				mem[uint64(uint32(v0))] = byte(i32(1))
+				mem[uint64(uint32(v3))+272] = byte(v5)
+				if v5 == int32(1) {
+					m.Mfn278(v3+int32(272), int32(154495), int32(587828), int32(587860))
+					mem = m.Mmemory
+					panic("wasm2go: unreachable")
+				}
+				v2 = v0
+			}
+		l11:
+			{
+				t2 := int32(load32(mem, uint64(uint32(v2))+8))
+				v6 = t2
+				if v6 == 0 {
+					if v1 != 0 {
+						goto l12
+					}
+					goto l13
+				}
+				t3 := int32(load32(mem, uint64(uint32(v6))+16))
+				v7 = t3
+				t4 := int32(load32(mem, uint64(uint32(v3))+8))
+				v8 = t4
+			l4:
+				{
+					t5 := v6
+					v5 = v7
+					t7 := v5
+					p6 := v8
+					if uint32(v5) < uint32(v8) {
+						p6 = v5
+					}
+					v1 = p6
+					t8 := int32(load32(mem, uint64(uint32(v6))+16))
+					t9 := t7 - v1
+					v7 = t8
+					p10 := v7
+					if v7 == v5 {
+						p10 = t9
+					}
+					store32(mem, uint64(uint32(t5))+16, uint32(p10))
+					if v7 != v5 {
+						goto l4
+					}
+				}
+				t11 := v3
+				v1 = v8 - v1
+				store32(mem, uint64(uint32(t11))+8, uint32(v1))
+				if uint32(v5) > uint32(v8) {
+					goto l5
+				}
+				{
+					t12 := int32(load32(mem, uint64(uint32(v2))+8))
+					v5 = t12
+					if v5 == 0 {
+						m.Mfn133(int32(586988))
+						mem = m.Mmemory
+						panic("wasm2go: unreachable")
+					}
+					t13 := int32(load32(mem, uint64(uint32(v5))+8))
+					t14 := v2
+					v7 = t13
+					store32(mem, uint64(uint32(t14))+8, uint32(v7))
+					if v7 == 0 {
+						goto l7
+					}
+					store32(mem, uint64(uint32(v7))+12, uint32(0))
+					goto l8
+				}
+			l7:
+				store32(mem, uint64(uint32(v2))+4, uint32(0))
+			l8:
+				store64(mem, uint64(uint32(v5))+8, uint64(0))
+				t15 := int32(load32(mem, uint64(uint32(v5))))
+				v8 = t15
+				store32(mem, uint64(uint32(v5)), uint32(0))
+				t16 := int32(load32(mem, uint64(uint32(v3))+268))
+				v7 = t16
+				{
+					if v8 == 0 {
+						goto l9
+					}
+					if uint32(v7) >= uint32(32) {
+						m.Mfn183(v7, int32(32), int32(587004))
+						mem = m.Mmemory
+						panic("wasm2go: unreachable")
+					}
+					t17 := int32(load32(mem, uint64(uint32(v5))+4))
+					v5 = t17
+					v7 = v3 + int32(12) + v7<<3
+					store32(mem, uint64(uint32(v7)), uint32(v8))
+					store32(mem, uint64(uint32(v7))+4, uint32(v5))
+					t18 := int32(load32(mem, uint64(uint32(v3))+268))
+					t19 := v3
+					v7 = t18 + int32(1)
+					store32(mem, uint64(uint32(t19))+268, uint32(v7))
+				}
+			l9:
+				if uint32(v7) >= uint32(32) {
+					goto l5
+				}
+				goto l11
+			}
+		l5:
+			;
+			var p20 int32
+			if v1 == 0 {
+				p20 = 1
+			}
+			v5 = p20 & v4
+			if v1 != 0 {
+				goto l14
+			}
+			v4 = v5
+			goto l15
+		l14:
+			v7 = v4 ^ int32(1)
+			v4 = v5
+			if v7&int32(1) != 0 {
+				goto l15
+			}
+		}
+	l12:
+		{
+			if uint32(v1) >= uint32(0x20000000) {
+				store32(mem, uint64(uint32(v3))+276, uint32(1))
+				store32(mem, uint64(uint32(v3))+272, uint32(586948))
+				m.Mfn193(int32(153368), v3+int32(272), int32(586956))
+				mem = m.Mmemory
+				panic("wasm2go: unreachable")
+			}
+			t21 := int32(load32(mem, uint64(uint32(v0))+16))
+			t22 := v0
+			v5 = t21
+			store32(mem, uint64(uint32(t22))+16, uint32(v5+v1<<1))
+			if uint32(int32(uint32(v5)>>1)+v1) >= uint32(0x20000000) {
+				store32(mem, uint64(uint32(v3))+284, uint32(1))
+				store32(mem, uint64(uint32(v3))+280, uint32(586948))
+				store32(mem, uint64(uint32(v3))+276, uint32(1))
+				store32(mem, uint64(uint32(v3))+272, uint32(v3+int32(8)))
+				m.Mfn193(int32(153699), v3+int32(272), int32(586972))
+				mem = m.Mmemory
+				panic("wasm2go: unreachable")
+			}
+			store32(mem, uint64(uint32(v3))+8, uint32(0))
+			goto l13
+		}
+	l13:
+		v4 = int32(1)
+	l15:
+		mem[uint64(uint32(v2))] = byte(i32(0))
+		t23 := int32(load32(mem, uint64(uint32(v3))+268))
+		v5 = t23
+		store32(mem, uint64(uint32(v3))+268, uint32(0))
+		if v5 == 0 {
+			goto l18
+		}
+		v7 = v3 + int32(12) + v5<<3
+		v5 = v3 + int32(12)
+	l19:
+		{
+			t24 := int32(load32(mem, uint64(uint32(v5+int32(4)))))
+			t25 := int32(load32(mem, uint64(uint32(v5))))
+			t26 := int32(load32(mem, uint64(uint32(t25))+4))
+			m.Mt0[uint(t26)].(func(int32))(t24)
+			mem = m.Mmemory
+			v5 = v5 + int32(8)
+			if v5 != v7 {
+				goto l19
+			}
+		}
+	l18:
+		v2 = int32(0)
+		t27 := int32(load32(mem, uint64(uint32(v3))+8))
+		v1 = t27
+		if v1 != 0 {
+			goto l20
+		}
+		goto l21
+	}
+l0:
+	mem[uint64(uint32(v2))] = byte(i32(0))
+l21:
+	m.Mg0 = v3 + int32(288)
+}
+func (m *Module) Mfn1011(v0, v1 int32) {
 	var v2, v3 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -36,15 +1109,15 @@ func (m *Module) Mfn1000(v0, v1 int32) {
 		mem[uint64(uint32(v0))] = byte(i32(1))
 		mem[uint64(uint32(v2))+15] = byte(v3)
 		if v3 == int32(1) {
-			m.Mfn277(v2+int32(15), int32(154268), int32(587316), int32(587348))
+			m.Mfn278(v2+int32(15), int32(154495), int32(587828), int32(587860))
 			panic("wasm2go: unreachable")
 		}
-		m.Mfn3855(v0, v1, v0)
+		m.Mfn3887(v0, v1, v0)
 	}
 l0:
 	m.Mg0 = v2 + int32(16)
 }
-func (m *Module) Mfn1001(v0 int32) {
+func (m *Module) Mfn1012(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
@@ -61,8 +1134,8 @@ func (m *Module) Mfn1001(v0 int32) {
 		m.Mfn10(v0, int32(28), int32(4))
 	}
 }
-func (m *Module) Mfn999(v0, v1 int32) {
-	m.Mfn1000(v0+int32(8), v1)
+func (m *Module) Mfn1010(v0, v1 int32) {
+	m.Mfn1011(v0+int32(8), v1)
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	t1 := v0
@@ -71,9 +1144,9 @@ func (m *Module) Mfn999(v0, v1 int32) {
 	if v1 != int32(1) {
 		return
 	}
-	m.Mfn1001(v0)
+	m.Mfn1012(v0)
 }
-func (m *Module) Mfn998(v0 int32) {
+func (m *Module) Mfn1009(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
@@ -91,10 +1164,10 @@ func (m *Module) Mfn998(v0 int32) {
 		}
 		t3 := int32(load32(mem, uint64(uint32(v0))+56))
 		t4 := int32(load32(mem, uint64(uint32(v0))+60))
-		m.Mfn999(t3, t4)
+		m.Mfn1010(t3, t4)
 	}
 }
-func (m *Module) Mfn996(v0 int32) int32 {
+func (m *Module) Mfn1007(v0 int32) int32 {
 	var v1 int64
 	mem := m.Mmemory
 	{
@@ -102,7 +1175,7 @@ func (m *Module) Mfn996(v0 int32) int32 {
 		if t0 == int32(-1) {
 			goto l0
 		}
-		t1 := m.Mfn706()
+		t1 := m.Mfn718()
 		mem = m.Mmemory
 		v1 = t1
 		t2 := int64(load64(mem, uint64(uint32(v0))+136))
@@ -116,12 +1189,12 @@ func (m *Module) Mfn996(v0 int32) int32 {
 		}
 	}
 l0:
-	m.Mfn998(v0 + int32(16))
+	m.Mfn1009(v0 + int32(16))
 	mem = m.Mmemory
 	store32(mem, uint64(uint32(v0))+68, uint32(i32(-1)))
 	return int32(0)
 }
-func (m *Module) Mfn994(v0 int32) int32 {
+func (m *Module) Mfn1005(v0 int32) int32 {
 	var v1, v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v1 = t0 - int32(16)
@@ -131,7 +1204,7 @@ func (m *Module) Mfn994(v0 int32) int32 {
 	{
 	l2:
 		{
-			t1 := m.Mfn995(v0)
+			t1 := m.Mfn1006(v0)
 			mem = m.Mmemory
 			v3 = t1
 			if v3 == 0 {
@@ -146,7 +1219,7 @@ func (m *Module) Mfn994(v0 int32) int32 {
 			if v5 == int32(1) {
 				goto l1
 			}
-			t4 := m.Mfn996(v4 + int32(16))
+			t4 := m.Mfn1007(v4 + int32(16))
 			mem = m.Mmemory
 			v5 = t4
 			mem[uint64(uint32(v4))+8] = byte(i32(0))
@@ -168,11 +1241,11 @@ l0:
 	m.Mg0 = v1 + int32(16)
 	return v2
 l1:
-	m.Mfn277(v1+int32(15), int32(154268), int32(587316), int32(587348))
+	m.Mfn278(v1+int32(15), int32(154495), int32(587828), int32(587860))
 l3:
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn1002(v0 int32) int32 {
+func (m *Module) Mfn1013(v0 int32) int32 {
 	var v1, v2, v3, v4, v5, v6 int32
 	var v7, v8, v9 int64
 	t0 := m.Mg0
@@ -182,7 +1255,7 @@ func (m *Module) Mfn1002(v0 int32) int32 {
 	mem := m.Mmemory
 l3:
 	{
-		t1 := m.Mfn995(v0)
+		t1 := m.Mfn1006(v0)
 		mem = m.Mmemory
 		v3 = t1
 		if v3 == 0 {
@@ -195,12 +1268,12 @@ l3:
 		mem[uint64(uint32(v4))+8] = byte(i32(1))
 		mem[uint64(uint32(v1))+15] = byte(v5)
 		if v5 == int32(1) {
-			m.Mfn277(v1+int32(15), int32(154268), int32(587316), int32(587348))
+			m.Mfn278(v1+int32(15), int32(154495), int32(587828), int32(587860))
 			mem = m.Mmemory
 			panic("wasm2go: unreachable")
 		}
 		v6 = v4 + int32(16)
-		t4 := m.Mfn996(v6)
+		t4 := m.Mfn1007(v6)
 		mem = m.Mmemory
 		v5 = t4
 		if v5 == 0 {
@@ -216,7 +1289,7 @@ l3:
 		}
 		t7 := int64(load64(mem, uint64(uint32(v4))+24))
 		v7 = t7
-		t8 := m.Mfn706()
+		t8 := m.Mfn718()
 		mem = m.Mmemory
 		v8 = t8
 		mem[uint64(uint32(v4))+8] = byte(i32(0))
@@ -246,7 +1319,7 @@ l2:
 	mem[uint64(uint32(v4))+8] = byte(i32(0))
 	goto l3
 }
-func (m *Module) Mfn1003(v0 int32) int32 {
+func (m *Module) Mfn1014(v0 int32) int32 {
 	var v1, v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v1 = t0 - int32(16)
@@ -255,7 +1328,7 @@ func (m *Module) Mfn1003(v0 int32) int32 {
 	mem := m.Mmemory
 l3:
 	{
-		t1 := m.Mfn995(v0)
+		t1 := m.Mfn1006(v0)
 		mem = m.Mmemory
 		v3 = t1
 		if v3 == 0 {
@@ -268,11 +1341,11 @@ l3:
 		mem[uint64(uint32(v4))+8] = byte(i32(1))
 		mem[uint64(uint32(v1))+15] = byte(v5)
 		if v5 == int32(1) {
-			m.Mfn277(v1+int32(15), int32(154268), int32(587316), int32(587348))
+			m.Mfn278(v1+int32(15), int32(154495), int32(587828), int32(587860))
 			mem = m.Mmemory
 			panic("wasm2go: unreachable")
 		}
-		t4 := m.Mfn996(v4 + int32(16))
+		t4 := m.Mfn1007(v4 + int32(16))
 		mem = m.Mmemory
 		v5 = t4
 		if v5 == 0 {
@@ -299,7 +1372,7 @@ l0:
 	m.Mg0 = v1 + int32(16)
 	return v2
 }
-func (m *Module) Mfn1006(v0, v1 int32) int32 {
+func (m *Module) Mfn1017(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7 int32
 	mem := m.Mmemory
 	{
@@ -328,7 +1401,7 @@ func (m *Module) Mfn1006(v0, v1 int32) int32 {
 					goto l1
 				}
 				t5 := int32(load32(mem, uint64(uint32(v5))))
-				t6 := m.Mfn678(t5 + int32(16))
+				t6 := m.Mfn690(t5 + int32(16))
 				mem = m.Mmemory
 				v3 = t6
 				t7 := int32(load32(mem, uint64(uint32(v4))+1028))
@@ -404,7 +1477,7 @@ func (m *Module) Mfn1006(v0, v1 int32) int32 {
 l0:
 	return v3
 }
-func (m *Module) Mfn1005(v0, v1, v2 int32) {
+func (m *Module) Mfn1016(v0, v1, v2 int32) {
 	var v3, v4, v5, v6 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
@@ -446,7 +1519,7 @@ func (m *Module) Mfn1005(v0, v1, v2 int32) {
 		t10 := v4
 		v5 = t9
 		store32(mem, uint64(uint32(t10))+68, uint32(v5+int32(1)))
-		t11 := m.Mfn1006(v4+int32(64), v5)
+		t11 := m.Mfn1017(v4+int32(64), v5)
 		mem = m.Mmemory
 		v3 = t11
 		t12 := v3
@@ -481,20 +1554,20 @@ func (m *Module) Mfn1005(v0, v1, v2 int32) {
 l0:
 	memory_copy(mem, uint32(v0), uint32(v2), uint32(64))
 }
-func (m *Module) Mfn1004(v0, v1 int32, v2 int64) int32 {
+func (m *Module) Mfn1015(v0, v1 int32, v2 int64) int32 {
 	var v3, v4, v5, v6 int32
 	var v7 int64
 	t0 := m.Mg0
 	v3 = t0 - int32(160)
 	m.Mg0 = v3
 	v4 = v0 + int32(12)
-	m.Mfn789(v3 + int32(8))
+	m.Mfn801(v3 + int32(8))
 	mem := m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v3))+12))
 	v5 = t1
 	t2 := int32(load32(mem, uint64(uint32(v3))+8))
 	v6 = t2
-	t3 := m.Mfn706()
+	t3 := m.Mfn718()
 	mem = m.Mmemory
 	v7 = t3
 	{
@@ -502,7 +1575,7 @@ func (m *Module) Mfn1004(v0, v1 int32, v2 int64) int32 {
 		if t4 == int32(3) {
 			goto l0
 		}
-		m.Mfn672(v4, v0)
+		m.Mfn684(v4, v0)
 		mem = m.Mmemory
 	}
 l0:
@@ -519,21 +1592,21 @@ l0:
 	t8 := int64(load64(mem, uint64(uint32(v1))+24))
 	store64(mem, uint64(uint32(v3))+112, uint64(t8))
 	store32(mem, uint64(uint32(v3))+80, uint32(1))
-	m.Mfn1005(v3+int32(16), v4, v3+int32(80))
+	m.Mfn1016(v3+int32(16), v4, v3+int32(80))
 	mem = m.Mmemory
 	{
 		t9 := int32(load32(mem, uint64(uint32(v3))+16))
 		switch t9 + int32(1) {
 		default:
 			memory_copy(mem, uint32(v3+int32(80)), uint32(v3+int32(16)), uint32(64))
-			t10 := m.Mfn156(int32(8), int32(480066), int32(21), int32(480087), int32(20))
+			t10 := m.Mfn157(int32(8), int32(480866), int32(21), int32(480887), int32(20))
 			mem = m.Mmemory
 			v1 = t10
 			mem[uint64(uint32(v3))+152] = byte(i32(0))
 			store32(mem, uint64(uint32(v3))+148, uint32(v1))
 			store32(mem, uint64(uint32(v3))+144, uint32(i32(-1)))
-			m.Mfn794(v3+int32(80), v3+int32(144))
-			m.Mfn771(v3 + int32(80))
+			m.Mfn806(v3+int32(80), v3+int32(144))
+			m.Mfn783(v3 + int32(80))
 			fallthrough
 		case 0, 3:
 			m.Mg0 = v3 + int32(160)
@@ -541,7 +1614,7 @@ l0:
 		}
 	}
 }
-func (m *Module) Mfn1007(v0, v1, v2 int32) {
+func (m *Module) Mfn1018(v0, v1, v2 int32) {
 	var v3, v4, v5 int32
 	mem := m.Mmemory
 	{
@@ -568,7 +1641,7 @@ func (m *Module) Mfn1007(v0, v1, v2 int32) {
 				}
 				t2 := int32(load16(mem, uint64(uint32(v3))+138))
 				if t2 == 0 {
-					m.Mfn192(int32(481508), int32(123), int32(481572))
+					m.Mfn193(int32(482420), int32(123), int32(482484))
 					panic("wasm2go: unreachable")
 				}
 				store32(mem, uint64(uint32(v0))+28, uint32(v2))
@@ -589,13 +1662,13 @@ func (m *Module) Mfn1007(v0, v1, v2 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1008(v0, v1 int32) {
+func (m *Module) Mfn1019(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12 int32
 	var v13 int64
 	mem := m.Mmemory
 	{
 		if v1 == 0 {
-			m.Mfn9(int32(479314), int32(27), int32(479344))
+			m.Mfn9(int32(480114), int32(27), int32(480144))
 			panic("wasm2go: unreachable")
 		}
 		t0 := int32(load32(mem, uint64(uint32(v0))+20))
@@ -605,7 +1678,7 @@ func (m *Module) Mfn1008(v0, v1 int32) {
 		v3 = t2
 		v4 = t1 + v3
 		if uint32(v4) >= uint32(12) {
-			m.Mfn9(int32(479360), int32(51), int32(479412))
+			m.Mfn9(int32(480160), int32(51), int32(480212))
 			panic("wasm2go: unreachable")
 		}
 		t3 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -613,7 +1686,7 @@ func (m *Module) Mfn1008(v0, v1 int32) {
 		t4 := int32(load16(mem, uint64(uint32(v5))+138))
 		v6 = t4
 		if uint32(v6) < uint32(v1) {
-			m.Mfn9(int32(479428), int32(39), int32(479468))
+			m.Mfn9(int32(480228), int32(39), int32(480268))
 			panic("wasm2go: unreachable")
 		}
 		t5 := v5
@@ -716,10 +1789,10 @@ func (m *Module) Mfn1008(v0, v1 int32) {
 		}
 	}
 l8:
-	m.Mfn9(int32(586628), int32(40), int32(479484))
+	m.Mfn9(int32(587140), int32(40), int32(480284))
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn1009(v0, v1 int32) {
+func (m *Module) Mfn1020(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10 int32
 	var v11 int64
 	var v12, v13, v14 int32
@@ -737,7 +1810,7 @@ func (m *Module) Mfn1009(v0, v1 int32) {
 		v6 = t4
 		v7 = t3 + v6
 		if uint32(v7) >= uint32(12) {
-			m.Mfn9(int32(292768), int32(42), int32(0x477cc))
+			m.Mfn9(int32(293024), int32(42), int32(293068))
 			panic("wasm2go: unreachable")
 		}
 		t5 := int32(load32(mem, uint64(uint32(v1))+4))
@@ -854,14 +1927,14 @@ func (m *Module) Mfn1009(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1010(v0, v1 int32) {
+func (m *Module) Mfn1021(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12 int32
 	var v13 int64
 	var v14 int32
 	mem := m.Mmemory
 	{
 		if v1 == 0 {
-			m.Mfn9(int32(479314), int32(27), int32(479500))
+			m.Mfn9(int32(480114), int32(27), int32(480300))
 			panic("wasm2go: unreachable")
 		}
 		t0 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -871,7 +1944,7 @@ func (m *Module) Mfn1010(v0, v1 int32) {
 		v3 = t2
 		v4 = t1 + v3
 		if uint32(v4) >= uint32(12) {
-			m.Mfn9(int32(479516), int32(50), int32(479568))
+			m.Mfn9(int32(480316), int32(50), int32(480368))
 			panic("wasm2go: unreachable")
 		}
 		t3 := int32(load32(mem, uint64(uint32(v0))+20))
@@ -879,7 +1952,7 @@ func (m *Module) Mfn1010(v0, v1 int32) {
 		t4 := int32(load16(mem, uint64(uint32(v5))+138))
 		v6 = t4
 		if uint32(v6) < uint32(v1) {
-			m.Mfn9(int32(479584), int32(40), int32(479624))
+			m.Mfn9(int32(480384), int32(40), int32(480424))
 			panic("wasm2go: unreachable")
 		}
 		store16(mem, uint64(uint32(v2))+138, uint16(v4))
@@ -994,10 +2067,10 @@ func (m *Module) Mfn1010(v0, v1 int32) {
 		}
 	}
 l8:
-	m.Mfn9(int32(586628), int32(40), int32(479640))
+	m.Mfn9(int32(587140), int32(40), int32(480440))
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn1015(v0, v1, v2 int32) {
+func (m *Module) Mfn1026(v0, v1, v2 int32) {
 	var v3, v4, v5 int32
 	mem := m.Mmemory
 	{
@@ -1024,7 +2097,7 @@ func (m *Module) Mfn1015(v0, v1, v2 int32) {
 				}
 				t2 := int32(load16(mem, uint64(uint32(v3))+138))
 				if t2 == 0 {
-					m.Mfn192(int32(481508), int32(123), int32(481572))
+					m.Mfn193(int32(482420), int32(123), int32(482484))
 					panic("wasm2go: unreachable")
 				}
 				store32(mem, uint64(uint32(v0))+28, uint32(v2))
@@ -1045,7 +2118,7 @@ func (m *Module) Mfn1015(v0, v1, v2 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1016(v0, v1 int32) {
+func (m *Module) Mfn1027(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14, v15 int32
 	var v16 int64
 	t0 := m.Mg0
@@ -1054,7 +2127,7 @@ func (m *Module) Mfn1016(v0, v1 int32) {
 	mem := m.Mmemory
 	{
 		if v1 == 0 {
-			m.Mfn9(int32(479314), int32(27), int32(479344))
+			m.Mfn9(int32(480114), int32(27), int32(480144))
 			panic("wasm2go: unreachable")
 		}
 		t1 := int32(load32(mem, uint64(uint32(v0))+20))
@@ -1064,7 +2137,7 @@ func (m *Module) Mfn1016(v0, v1 int32) {
 		v4 = t3
 		v5 = t2 + v4
 		if uint32(v5) >= uint32(12) {
-			m.Mfn9(int32(479360), int32(51), int32(479412))
+			m.Mfn9(int32(480160), int32(51), int32(480212))
 			panic("wasm2go: unreachable")
 		}
 		t4 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -1072,7 +2145,7 @@ func (m *Module) Mfn1016(v0, v1 int32) {
 		t5 := int32(load16(mem, uint64(uint32(v6))+138))
 		v7 = t5
 		if uint32(v7) < uint32(v1) {
-			m.Mfn9(int32(479428), int32(39), int32(479468))
+			m.Mfn9(int32(480228), int32(39), int32(480268))
 			panic("wasm2go: unreachable")
 		}
 		t6 := v6
@@ -1182,12 +2255,12 @@ func (m *Module) Mfn1016(v0, v1 int32) {
 		}
 	}
 l8:
-	m.Mfn9(int32(586628), int32(40), int32(479484))
+	m.Mfn9(int32(587140), int32(40), int32(480284))
 	panic("wasm2go: unreachable")
 l9:
 	m.Mg0 = v2 + int32(16)
 }
-func (m *Module) Mfn1017(v0, v1 int32) {
+func (m *Module) Mfn1028(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -1206,7 +2279,7 @@ func (m *Module) Mfn1017(v0, v1 int32) {
 		v7 = t5
 		v8 = t4 + v7
 		if uint32(v8) >= uint32(12) {
-			m.Mfn9(int32(292768), int32(42), int32(0x477cc))
+			m.Mfn9(int32(293024), int32(42), int32(293068))
 			panic("wasm2go: unreachable")
 		}
 		t6 := int32(load32(mem, uint64(uint32(v1))+4))
@@ -1324,7 +2397,7 @@ func (m *Module) Mfn1017(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1018(v0, v1 int32) {
+func (m *Module) Mfn1029(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14, v15, v16, v17 int32
 	var v18 int64
 	t0 := m.Mg0
@@ -1333,7 +2406,7 @@ func (m *Module) Mfn1018(v0, v1 int32) {
 	mem := m.Mmemory
 	{
 		if v1 == 0 {
-			m.Mfn9(int32(479314), int32(27), int32(479500))
+			m.Mfn9(int32(480114), int32(27), int32(480300))
 			panic("wasm2go: unreachable")
 		}
 		t1 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -1343,7 +2416,7 @@ func (m *Module) Mfn1018(v0, v1 int32) {
 		v4 = t3
 		v5 = t2 + v4
 		if uint32(v5) >= uint32(12) {
-			m.Mfn9(int32(479516), int32(50), int32(479568))
+			m.Mfn9(int32(480316), int32(50), int32(480368))
 			panic("wasm2go: unreachable")
 		}
 		t4 := int32(load32(mem, uint64(uint32(v0))+20))
@@ -1351,7 +2424,7 @@ func (m *Module) Mfn1018(v0, v1 int32) {
 		t5 := int32(load16(mem, uint64(uint32(v6))+138))
 		v7 = t5
 		if uint32(v7) < uint32(v1) {
-			m.Mfn9(int32(479584), int32(40), int32(479624))
+			m.Mfn9(int32(480384), int32(40), int32(480424))
 			panic("wasm2go: unreachable")
 		}
 		store16(mem, uint64(uint32(v3))+138, uint16(v5))
@@ -1473,12 +2546,12 @@ func (m *Module) Mfn1018(v0, v1 int32) {
 		}
 	}
 l8:
-	m.Mfn9(int32(586628), int32(40), int32(479640))
+	m.Mfn9(int32(587140), int32(40), int32(480440))
 	panic("wasm2go: unreachable")
 l9:
 	m.Mg0 = v2 + int32(16)
 }
-func (m *Module) Mfn1019(v0, v1, v2 int32) {
+func (m *Module) Mfn1030(v0, v1, v2 int32) {
 	var v3, v4, v5 int32
 	mem := m.Mmemory
 	{
@@ -1505,7 +2578,7 @@ func (m *Module) Mfn1019(v0, v1, v2 int32) {
 				}
 				t2 := int32(load16(mem, uint64(uint32(v3))+1062))
 				if t2 == 0 {
-					m.Mfn192(int32(481508), int32(123), int32(481572))
+					m.Mfn193(int32(482420), int32(123), int32(482484))
 					panic("wasm2go: unreachable")
 				}
 				store32(mem, uint64(uint32(v0))+28, uint32(v2))
@@ -1526,7 +2599,7 @@ func (m *Module) Mfn1019(v0, v1, v2 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1020(v0, v1 int32) {
+func (m *Module) Mfn1031(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14, v15 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(192)
@@ -1534,7 +2607,7 @@ func (m *Module) Mfn1020(v0, v1 int32) {
 	mem := m.Mmemory
 	{
 		if v1 == 0 {
-			m.Mfn9(int32(479314), int32(27), int32(479344))
+			m.Mfn9(int32(480114), int32(27), int32(480144))
 			panic("wasm2go: unreachable")
 		}
 		t1 := int32(load32(mem, uint64(uint32(v0))+20))
@@ -1544,7 +2617,7 @@ func (m *Module) Mfn1020(v0, v1 int32) {
 		v4 = t3
 		v5 = t2 + v4
 		if uint32(v5) >= uint32(12) {
-			m.Mfn9(int32(479360), int32(51), int32(479412))
+			m.Mfn9(int32(480160), int32(51), int32(480212))
 			panic("wasm2go: unreachable")
 		}
 		t4 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -1552,7 +2625,7 @@ func (m *Module) Mfn1020(v0, v1 int32) {
 		t5 := int32(load16(mem, uint64(uint32(v6))+1062))
 		v7 = t5
 		if uint32(v7) < uint32(v1) {
-			m.Mfn9(int32(479428), int32(39), int32(479468))
+			m.Mfn9(int32(480228), int32(39), int32(480268))
 			panic("wasm2go: unreachable")
 		}
 		t6 := v6
@@ -1657,12 +2730,12 @@ func (m *Module) Mfn1020(v0, v1 int32) {
 		}
 	}
 l8:
-	m.Mfn9(int32(586628), int32(40), int32(479484))
+	m.Mfn9(int32(587140), int32(40), int32(480284))
 	panic("wasm2go: unreachable")
 l9:
 	m.Mg0 = v2 + int32(192)
 }
-func (m *Module) Mfn1021(v0, v1 int32) {
+func (m *Module) Mfn1032(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14, v15, v16 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(96)
@@ -1681,7 +2754,7 @@ func (m *Module) Mfn1021(v0, v1 int32) {
 		v7 = t5
 		v8 = t4 + v7
 		if uint32(v8) >= uint32(12) {
-			m.Mfn9(int32(292768), int32(42), int32(0x477cc))
+			m.Mfn9(int32(293024), int32(42), int32(293068))
 			panic("wasm2go: unreachable")
 		}
 		t6 := int32(load32(mem, uint64(uint32(v1))+4))
@@ -1801,7 +2874,7 @@ func (m *Module) Mfn1021(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1022(v0, v1 int32) {
+func (m *Module) Mfn1033(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14, v15 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(192)
@@ -1809,7 +2882,7 @@ func (m *Module) Mfn1022(v0, v1 int32) {
 	mem := m.Mmemory
 	{
 		if v1 == 0 {
-			m.Mfn9(int32(479314), int32(27), int32(479500))
+			m.Mfn9(int32(480114), int32(27), int32(480300))
 			panic("wasm2go: unreachable")
 		}
 		t1 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -1819,7 +2892,7 @@ func (m *Module) Mfn1022(v0, v1 int32) {
 		v4 = t3
 		v5 = t2 + v4
 		if uint32(v5) >= uint32(12) {
-			m.Mfn9(int32(479516), int32(50), int32(479568))
+			m.Mfn9(int32(480316), int32(50), int32(480368))
 			panic("wasm2go: unreachable")
 		}
 		t4 := int32(load32(mem, uint64(uint32(v0))+20))
@@ -1827,7 +2900,7 @@ func (m *Module) Mfn1022(v0, v1 int32) {
 		t5 := int32(load16(mem, uint64(uint32(v6))+1062))
 		v7 = t5
 		if uint32(v7) < uint32(v1) {
-			m.Mfn9(int32(479584), int32(40), int32(479624))
+			m.Mfn9(int32(480384), int32(40), int32(480424))
 			panic("wasm2go: unreachable")
 		}
 		store16(mem, uint64(uint32(v3))+1062, uint16(v5))
@@ -1945,12 +3018,12 @@ func (m *Module) Mfn1022(v0, v1 int32) {
 		}
 	}
 l8:
-	m.Mfn9(int32(586628), int32(40), int32(479640))
+	m.Mfn9(int32(587140), int32(40), int32(480440))
 	panic("wasm2go: unreachable")
 l9:
 	m.Mg0 = v2 + int32(192)
 }
-func (m *Module) Mfn1023(v0, v1, v2 int32) {
+func (m *Module) Mfn1034(v0, v1, v2 int32) {
 	var v3, v4, v5 int32
 	mem := m.Mmemory
 	{
@@ -1977,7 +3050,7 @@ func (m *Module) Mfn1023(v0, v1, v2 int32) {
 				}
 				t2 := int32(load16(mem, uint64(uint32(v3))+182))
 				if t2 == 0 {
-					m.Mfn192(int32(481508), int32(123), int32(481572))
+					m.Mfn193(int32(482420), int32(123), int32(482484))
 					panic("wasm2go: unreachable")
 				}
 				store32(mem, uint64(uint32(v0))+28, uint32(v2))
@@ -1998,13 +3071,13 @@ func (m *Module) Mfn1023(v0, v1, v2 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1024(v0, v1 int32) {
+func (m *Module) Mfn1035(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14 int32
 	var v15, v16, v17 int64
 	mem := m.Mmemory
 	{
 		if v1 == 0 {
-			m.Mfn9(int32(479314), int32(27), int32(479344))
+			m.Mfn9(int32(480114), int32(27), int32(480144))
 			panic("wasm2go: unreachable")
 		}
 		t0 := int32(load32(mem, uint64(uint32(v0))+20))
@@ -2014,7 +3087,7 @@ func (m *Module) Mfn1024(v0, v1 int32) {
 		v3 = t2
 		v4 = t1 + v3
 		if uint32(v4) >= uint32(12) {
-			m.Mfn9(int32(479360), int32(51), int32(479412))
+			m.Mfn9(int32(480160), int32(51), int32(480212))
 			panic("wasm2go: unreachable")
 		}
 		t3 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -2022,7 +3095,7 @@ func (m *Module) Mfn1024(v0, v1 int32) {
 		t4 := int32(load16(mem, uint64(uint32(v5))+182))
 		v6 = t4
 		if uint32(v6) < uint32(v1) {
-			m.Mfn9(int32(479428), int32(39), int32(479468))
+			m.Mfn9(int32(480228), int32(39), int32(480268))
 			panic("wasm2go: unreachable")
 		}
 		t5 := v5
@@ -2131,10 +3204,10 @@ func (m *Module) Mfn1024(v0, v1 int32) {
 		}
 	}
 l8:
-	m.Mfn9(int32(586628), int32(40), int32(479484))
+	m.Mfn9(int32(587140), int32(40), int32(480284))
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn1025(v0, v1 int32) {
+func (m *Module) Mfn1036(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12 int32
 	var v13, v14 int64
 	mem := m.Mmemory
@@ -2151,7 +3224,7 @@ func (m *Module) Mfn1025(v0, v1 int32) {
 		v6 = t4
 		v7 = t3 + v6
 		if uint32(v7) >= uint32(12) {
-			m.Mfn9(int32(292768), int32(42), int32(0x477cc))
+			m.Mfn9(int32(293024), int32(42), int32(293068))
 			panic("wasm2go: unreachable")
 		}
 		t5 := int32(load32(mem, uint64(uint32(v1))+4))
@@ -2264,13 +3337,13 @@ func (m *Module) Mfn1025(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1026(v0, v1 int32) {
+func (m *Module) Mfn1037(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12 int32
 	var v13, v14, v15 int64
 	mem := m.Mmemory
 	{
 		if v1 == 0 {
-			m.Mfn9(int32(479314), int32(27), int32(479500))
+			m.Mfn9(int32(480114), int32(27), int32(480300))
 			panic("wasm2go: unreachable")
 		}
 		t0 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -2280,7 +3353,7 @@ func (m *Module) Mfn1026(v0, v1 int32) {
 		v3 = t2
 		v4 = t1 + v3
 		if uint32(v4) >= uint32(12) {
-			m.Mfn9(int32(479516), int32(50), int32(479568))
+			m.Mfn9(int32(480316), int32(50), int32(480368))
 			panic("wasm2go: unreachable")
 		}
 		t3 := int32(load32(mem, uint64(uint32(v0))+20))
@@ -2288,7 +3361,7 @@ func (m *Module) Mfn1026(v0, v1 int32) {
 		t4 := int32(load16(mem, uint64(uint32(v5))+182))
 		v6 = t4
 		if uint32(v6) < uint32(v1) {
-			m.Mfn9(int32(479584), int32(40), int32(479624))
+			m.Mfn9(int32(480384), int32(40), int32(480424))
 			panic("wasm2go: unreachable")
 		}
 		store16(mem, uint64(uint32(v2))+182, uint16(v4))
@@ -2408,10 +3481,10 @@ func (m *Module) Mfn1026(v0, v1 int32) {
 		}
 	}
 l8:
-	m.Mfn9(int32(586628), int32(40), int32(479640))
+	m.Mfn9(int32(587140), int32(40), int32(480440))
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn1056(v0, v1, v2 int32) {
+func (m *Module) Mfn1071(v0, v1, v2 int32) {
 	var v3, v4, v5 int32
 	mem := m.Mmemory
 	{
@@ -2438,7 +3511,7 @@ func (m *Module) Mfn1056(v0, v1, v2 int32) {
 				}
 				t2 := int32(load16(mem, uint64(uint32(v3))+402))
 				if t2 == 0 {
-					m.Mfn192(int32(481508), int32(123), int32(481572))
+					m.Mfn193(int32(482420), int32(123), int32(482484))
 					panic("wasm2go: unreachable")
 				}
 				store32(mem, uint64(uint32(v0))+28, uint32(v2))
@@ -2459,7 +3532,7 @@ func (m *Module) Mfn1056(v0, v1, v2 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1057(v0, v1 int32) {
+func (m *Module) Mfn1072(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14 int32
 	var v15, v16, v17, v18, v19 int64
 	t0 := m.Mg0
@@ -2468,7 +3541,7 @@ func (m *Module) Mfn1057(v0, v1 int32) {
 	mem := m.Mmemory
 	{
 		if v1 == 0 {
-			m.Mfn9(int32(479314), int32(27), int32(479344))
+			m.Mfn9(int32(480114), int32(27), int32(480144))
 			panic("wasm2go: unreachable")
 		}
 		t1 := int32(load32(mem, uint64(uint32(v0))+20))
@@ -2478,7 +3551,7 @@ func (m *Module) Mfn1057(v0, v1 int32) {
 		v4 = t3
 		v5 = t2 + v4
 		if uint32(v5) >= uint32(12) {
-			m.Mfn9(int32(479360), int32(51), int32(479412))
+			m.Mfn9(int32(480160), int32(51), int32(480212))
 			panic("wasm2go: unreachable")
 		}
 		t4 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -2486,7 +3559,7 @@ func (m *Module) Mfn1057(v0, v1 int32) {
 		t5 := int32(load16(mem, uint64(uint32(v6))+402))
 		v7 = t5
 		if uint32(v7) < uint32(v1) {
-			m.Mfn9(int32(479428), int32(39), int32(479468))
+			m.Mfn9(int32(480228), int32(39), int32(480268))
 			panic("wasm2go: unreachable")
 		}
 		t6 := v6
@@ -2616,12 +3689,12 @@ func (m *Module) Mfn1057(v0, v1 int32) {
 		}
 	}
 l8:
-	m.Mfn9(int32(586628), int32(40), int32(479484))
+	m.Mfn9(int32(587140), int32(40), int32(480284))
 	panic("wasm2go: unreachable")
 l9:
 	m.Mg0 = v2 + int32(32)
 }
-func (m *Module) Mfn1058(v0, v1 int32) {
+func (m *Module) Mfn1073(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13 int32
 	var v14 int64
 	t0 := m.Mg0
@@ -2641,7 +3714,7 @@ func (m *Module) Mfn1058(v0, v1 int32) {
 		v7 = t5
 		v8 = t4 + v7
 		if uint32(v8) >= uint32(12) {
-			m.Mfn9(int32(292768), int32(42), int32(0x477cc))
+			m.Mfn9(int32(293024), int32(42), int32(293068))
 			panic("wasm2go: unreachable")
 		}
 		t6 := int32(load32(mem, uint64(uint32(v1))+4))
@@ -2768,7 +3841,7 @@ func (m *Module) Mfn1058(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1059(v0, v1 int32) {
+func (m *Module) Mfn1074(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10 int32
 	var v11 int64
 	var v12, v13, v14 int32
@@ -2781,7 +3854,7 @@ func (m *Module) Mfn1059(v0, v1 int32) {
 	mem := m.Mmemory
 	{
 		if v1 == 0 {
-			m.Mfn9(int32(479314), int32(27), int32(479500))
+			m.Mfn9(int32(480114), int32(27), int32(480300))
 			panic("wasm2go: unreachable")
 		}
 		t1 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -2791,7 +3864,7 @@ func (m *Module) Mfn1059(v0, v1 int32) {
 		v4 = t3
 		v5 = t2 + v4
 		if uint32(v5) >= uint32(12) {
-			m.Mfn9(int32(479516), int32(50), int32(479568))
+			m.Mfn9(int32(480316), int32(50), int32(480368))
 			panic("wasm2go: unreachable")
 		}
 		t4 := int32(load32(mem, uint64(uint32(v0))+20))
@@ -2799,7 +3872,7 @@ func (m *Module) Mfn1059(v0, v1 int32) {
 		t5 := int32(load16(mem, uint64(uint32(v6))+402))
 		v7 = t5
 		if uint32(v7) < uint32(v1) {
-			m.Mfn9(int32(479584), int32(40), int32(479624))
+			m.Mfn9(int32(480384), int32(40), int32(480424))
 			panic("wasm2go: unreachable")
 		}
 		store16(mem, uint64(uint32(v3))+402, uint16(v5))
@@ -2941,12 +4014,12 @@ func (m *Module) Mfn1059(v0, v1 int32) {
 		}
 	}
 l8:
-	m.Mfn9(int32(586628), int32(40), int32(479640))
+	m.Mfn9(int32(587140), int32(40), int32(480440))
 	panic("wasm2go: unreachable")
 l9:
 	m.Mg0 = v2 + int32(32)
 }
-func (m *Module) Mfn1063(v0, v1 int32) {
+func (m *Module) Mfn1078(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13 int32
 	var v14 int64
 	var v15 int32
@@ -2957,7 +4030,7 @@ func (m *Module) Mfn1063(v0, v1 int32) {
 	mem := m.Mmemory
 	{
 		if v1 == 0 {
-			m.Mfn9(int32(479314), int32(27), int32(479344))
+			m.Mfn9(int32(480114), int32(27), int32(480144))
 			panic("wasm2go: unreachable")
 		}
 		t1 := int32(load32(mem, uint64(uint32(v0))+20))
@@ -2967,7 +4040,7 @@ func (m *Module) Mfn1063(v0, v1 int32) {
 		v4 = t3
 		v5 = t2 + v4
 		if uint32(v5) >= uint32(12) {
-			m.Mfn9(int32(479360), int32(51), int32(479412))
+			m.Mfn9(int32(480160), int32(51), int32(480212))
 			panic("wasm2go: unreachable")
 		}
 		t4 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -2975,7 +4048,7 @@ func (m *Module) Mfn1063(v0, v1 int32) {
 		t5 := int32(load16(mem, uint64(uint32(v6))+270))
 		v7 = t5
 		if uint32(v7) < uint32(v1) {
-			m.Mfn9(int32(479428), int32(39), int32(479468))
+			m.Mfn9(int32(480228), int32(39), int32(480268))
 			panic("wasm2go: unreachable")
 		}
 		t6 := v6
@@ -3088,12 +4161,12 @@ func (m *Module) Mfn1063(v0, v1 int32) {
 		}
 	}
 l8:
-	m.Mfn9(int32(586628), int32(40), int32(479484))
+	m.Mfn9(int32(587140), int32(40), int32(480284))
 	panic("wasm2go: unreachable")
 l9:
 	m.Mg0 = v2 + int32(32)
 }
-func (m *Module) Mfn1064(v0, v1 int32) {
+func (m *Module) Mfn1079(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	var v12 int64
 	var v13, v14 int32
@@ -3114,7 +4187,7 @@ func (m *Module) Mfn1064(v0, v1 int32) {
 		v7 = t5
 		v8 = t4 + v7
 		if uint32(v8) >= uint32(12) {
-			m.Mfn9(int32(292768), int32(42), int32(0x477cc))
+			m.Mfn9(int32(293024), int32(42), int32(293068))
 			panic("wasm2go: unreachable")
 		}
 		t6 := int32(load32(mem, uint64(uint32(v1))+4))
@@ -3233,7 +4306,7 @@ func (m *Module) Mfn1064(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1065(v0, v1 int32) {
+func (m *Module) Mfn1080(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10 int32
 	var v11 int64
 	var v12, v13 int32
@@ -3244,7 +4317,7 @@ func (m *Module) Mfn1065(v0, v1 int32) {
 	mem := m.Mmemory
 	{
 		if v1 == 0 {
-			m.Mfn9(int32(479314), int32(27), int32(479500))
+			m.Mfn9(int32(480114), int32(27), int32(480300))
 			panic("wasm2go: unreachable")
 		}
 		t1 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -3254,7 +4327,7 @@ func (m *Module) Mfn1065(v0, v1 int32) {
 		v4 = t3
 		v5 = t2 + v4
 		if uint32(v5) >= uint32(12) {
-			m.Mfn9(int32(479516), int32(50), int32(479568))
+			m.Mfn9(int32(480316), int32(50), int32(480368))
 			panic("wasm2go: unreachable")
 		}
 		t4 := int32(load32(mem, uint64(uint32(v0))+20))
@@ -3262,7 +4335,7 @@ func (m *Module) Mfn1065(v0, v1 int32) {
 		t5 := int32(load16(mem, uint64(uint32(v6))+270))
 		v7 = t5
 		if uint32(v7) < uint32(v1) {
-			m.Mfn9(int32(479584), int32(40), int32(479624))
+			m.Mfn9(int32(480384), int32(40), int32(480424))
 			panic("wasm2go: unreachable")
 		}
 		store16(mem, uint64(uint32(v3))+270, uint16(v5))
@@ -3387,12 +4460,12 @@ func (m *Module) Mfn1065(v0, v1 int32) {
 		}
 	}
 l8:
-	m.Mfn9(int32(586628), int32(40), int32(479640))
+	m.Mfn9(int32(587140), int32(40), int32(480440))
 	panic("wasm2go: unreachable")
 l9:
 	m.Mg0 = v2 + int32(32)
 }
-func (m *Module) Mfn1066(v0, v1 int32) {
+func (m *Module) Mfn1081(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14 int32
 	var v15, v16, v17, v18, v19 int64
 	t0 := m.Mg0
@@ -3401,7 +4474,7 @@ func (m *Module) Mfn1066(v0, v1 int32) {
 	mem := m.Mmemory
 	{
 		if v1 == 0 {
-			m.Mfn9(int32(479314), int32(27), int32(479344))
+			m.Mfn9(int32(480114), int32(27), int32(480144))
 			panic("wasm2go: unreachable")
 		}
 		t1 := int32(load32(mem, uint64(uint32(v0))+20))
@@ -3411,7 +4484,7 @@ func (m *Module) Mfn1066(v0, v1 int32) {
 		v4 = t3
 		v5 = t2 + v4
 		if uint32(v5) >= uint32(12) {
-			m.Mfn9(int32(479360), int32(51), int32(479412))
+			m.Mfn9(int32(480160), int32(51), int32(480212))
 			panic("wasm2go: unreachable")
 		}
 		t4 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -3419,7 +4492,7 @@ func (m *Module) Mfn1066(v0, v1 int32) {
 		t5 := int32(load16(mem, uint64(uint32(v6))+446))
 		v7 = t5
 		if uint32(v7) < uint32(v1) {
-			m.Mfn9(int32(479428), int32(39), int32(479468))
+			m.Mfn9(int32(480228), int32(39), int32(480268))
 			panic("wasm2go: unreachable")
 		}
 		t6 := v6
@@ -3558,12 +4631,12 @@ func (m *Module) Mfn1066(v0, v1 int32) {
 		}
 	}
 l8:
-	m.Mfn9(int32(586628), int32(40), int32(479484))
+	m.Mfn9(int32(587140), int32(40), int32(480284))
 	panic("wasm2go: unreachable")
 l9:
 	m.Mg0 = v2 + int32(64)
 }
-func (m *Module) Mfn1067(v0, v1 int32) {
+func (m *Module) Mfn1082(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	var v12 int64
 	var v13, v14 int32
@@ -3584,7 +4657,7 @@ func (m *Module) Mfn1067(v0, v1 int32) {
 		v7 = t5
 		v8 = t4 + v7
 		if uint32(v8) >= uint32(12) {
-			m.Mfn9(int32(292768), int32(42), int32(0x477cc))
+			m.Mfn9(int32(293024), int32(42), int32(293068))
 			panic("wasm2go: unreachable")
 		}
 		t6 := int32(load32(mem, uint64(uint32(v1))+4))
@@ -3711,7 +4784,7 @@ func (m *Module) Mfn1067(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1068(v0, v1 int32) {
+func (m *Module) Mfn1083(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	var v12 int64
 	var v13 int32
@@ -3723,7 +4796,7 @@ func (m *Module) Mfn1068(v0, v1 int32) {
 	mem := m.Mmemory
 	{
 		if v1 == 0 {
-			m.Mfn9(int32(479314), int32(27), int32(479500))
+			m.Mfn9(int32(480114), int32(27), int32(480300))
 			panic("wasm2go: unreachable")
 		}
 		t1 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -3733,7 +4806,7 @@ func (m *Module) Mfn1068(v0, v1 int32) {
 		v4 = t3
 		v5 = t2 + v4
 		if uint32(v5) >= uint32(12) {
-			m.Mfn9(int32(479516), int32(50), int32(479568))
+			m.Mfn9(int32(480316), int32(50), int32(480368))
 			panic("wasm2go: unreachable")
 		}
 		t4 := int32(load32(mem, uint64(uint32(v0))+20))
@@ -3741,7 +4814,7 @@ func (m *Module) Mfn1068(v0, v1 int32) {
 		t5 := int32(load16(mem, uint64(uint32(v6))+446))
 		v7 = t5
 		if uint32(v7) < uint32(v1) {
-			m.Mfn9(int32(479584), int32(40), int32(479624))
+			m.Mfn9(int32(480384), int32(40), int32(480424))
 			panic("wasm2go: unreachable")
 		}
 		store16(mem, uint64(uint32(v3))+446, uint16(v5))
@@ -3892,12 +4965,12 @@ func (m *Module) Mfn1068(v0, v1 int32) {
 		}
 	}
 l8:
-	m.Mfn9(int32(586628), int32(40), int32(479640))
+	m.Mfn9(int32(587140), int32(40), int32(480440))
 	panic("wasm2go: unreachable")
 l9:
 	m.Mg0 = v2 + int32(64)
 }
-func (m *Module) Mfn1071(v0 int32) {
+func (m *Module) Mfn1086(v0 int32) {
 	var v1, v2, v3 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -3927,9 +5000,9 @@ l0:
 	t7 := int32(load32(mem, uint64(uint32(v0))))
 	m.Mfn41(t6, t7, int32(4), int32(12))
 }
-func (m *Module) Mfn1072(v0, v1, v2 int32) {
+func (m *Module) Mfn1087(v0, v1, v2 int32) {
 	var v3 int32
-	t0 := m.Mfn341()
+	t0 := m.Mfn353()
 	v3 = t0
 	mem := m.Mmemory
 	store32(mem, uint64(uint32(v3))+140, uint32(v1))
@@ -3937,7 +5010,7 @@ func (m *Module) Mfn1072(v0, v1, v2 int32) {
 	store32(mem, uint64(uint32(v3)), uint32(0))
 	v2 = v2 + int32(1)
 	if v2 == 0 {
-		m.Mfn132(int32(576560))
+		m.Mfn133(int32(577072))
 		panic("wasm2go: unreachable")
 	}
 	store16(mem, uint64(uint32(v1))+136, uint16(i32(0)))
@@ -3945,17 +5018,17 @@ func (m *Module) Mfn1072(v0, v1, v2 int32) {
 	store32(mem, uint64(uint32(v0))+4, uint32(v2))
 	store32(mem, uint64(uint32(v0)), uint32(v3))
 }
-func (m *Module) Mfn1073(v0, v1, v2, v3, v4 int32) {
+func (m *Module) Mfn1088(v0, v1, v2, v3, v4 int32) {
 	mem := m.Mmemory
 	{
 		if v4 != v1+int32(-1) {
-			m.Mfn9(int32(576908), int32(48), int32(576956))
+			m.Mfn9(int32(577420), int32(48), int32(577468))
 			panic("wasm2go: unreachable")
 		}
 		t0 := int32(load16(mem, uint64(uint32(v0))+138))
 		v1 = t0
 		if uint32(v1) >= uint32(11) {
-			m.Mfn9(int32(576858), int32(32), int32(576972))
+			m.Mfn9(int32(577370), int32(32), int32(577484))
 			panic("wasm2go: unreachable")
 		}
 		t1 := v0
@@ -3972,7 +5045,7 @@ func (m *Module) Mfn1073(v0, v1, v2, v3, v4 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1074(v0, v1, v2 int32) {
+func (m *Module) Mfn1089(v0, v1, v2 int32) {
 	var v3 int32
 	mem := m.Mmemory
 	{
@@ -3980,7 +5053,7 @@ func (m *Module) Mfn1074(v0, v1, v2 int32) {
 		mem = m.Mmemory
 		v3 = t0
 		if v3 == 0 {
-			m.Mfn154(int32(8), int32(280))
+			m.Mfn155(int32(8), int32(280))
 			mem = m.Mmemory
 			panic("wasm2go: unreachable")
 		}
@@ -3991,7 +5064,7 @@ func (m *Module) Mfn1074(v0, v1, v2 int32) {
 		if v2 != 0 {
 			goto l1
 		}
-		m.Mfn132(int32(576560))
+		m.Mfn133(int32(577072))
 		mem = m.Mmemory
 		panic("wasm2go: unreachable")
 	}
@@ -4001,18 +5074,18 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v2))
 	store32(mem, uint64(uint32(v0)), uint32(v3))
 }
-func (m *Module) Mfn1075(v0, v1, v2 int32, v3 int64, v4, v5 int32) {
+func (m *Module) Mfn1090(v0, v1, v2 int32, v3 int64, v4, v5 int32) {
 	var v6 int32
 	mem := m.Mmemory
 	{
 		if v5 != v1+int32(-1) {
-			m.Mfn9(int32(576908), int32(48), int32(576956))
+			m.Mfn9(int32(577420), int32(48), int32(577468))
 			panic("wasm2go: unreachable")
 		}
 		t0 := int32(load16(mem, uint64(uint32(v0))+226))
 		v1 = t0
 		if uint32(v1) >= uint32(11) {
-			m.Mfn9(int32(576858), int32(32), int32(576972))
+			m.Mfn9(int32(577370), int32(32), int32(577484))
 			panic("wasm2go: unreachable")
 		}
 		t1 := v0
@@ -4030,7 +5103,7 @@ func (m *Module) Mfn1075(v0, v1, v2 int32, v3 int64, v4, v5 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1082(v0, v1, v2 int32) {
+func (m *Module) Mfn1097(v0, v1, v2 int32) {
 	var v3 int32
 	mem := m.Mmemory
 	{
@@ -4038,7 +5111,7 @@ func (m *Module) Mfn1082(v0, v1, v2 int32) {
 		mem = m.Mmemory
 		v3 = t0
 		if v3 == 0 {
-			m.Mfn154(int32(4), int32(188))
+			m.Mfn155(int32(4), int32(188))
 			mem = m.Mmemory
 			panic("wasm2go: unreachable")
 		}
@@ -4049,7 +5122,7 @@ func (m *Module) Mfn1082(v0, v1, v2 int32) {
 		if v2 != 0 {
 			goto l1
 		}
-		m.Mfn132(int32(576560))
+		m.Mfn133(int32(577072))
 		mem = m.Mmemory
 		panic("wasm2go: unreachable")
 	}
@@ -4059,7 +5132,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v2))
 	store32(mem, uint64(uint32(v0)), uint32(v3))
 }
-func (m *Module) Mfn1085(v0, v1 int32) {
+func (m *Module) Mfn1100(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	var v12 int64
 	var v13, v14, v15 int32
@@ -4077,7 +5150,7 @@ func (m *Module) Mfn1085(v0, v1 int32) {
 		v6 = t4
 		v7 = t3 + v6
 		if uint32(v7) >= uint32(12) {
-			m.Mfn9(int32(292768), int32(42), int32(0x477cc))
+			m.Mfn9(int32(293024), int32(42), int32(293068))
 			panic("wasm2go: unreachable")
 		}
 		t5 := int32(load32(mem, uint64(uint32(v1))+16))
@@ -4196,7 +5269,7 @@ func (m *Module) Mfn1085(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1084(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn1099(v0, v1, v2, v3 int32) {
 	var v4, v5 int32
 	t0 := m.Mg0
 	v4 = t0 - int32(16)
@@ -4215,7 +5288,7 @@ func (m *Module) Mfn1084(v0, v1, v2, v3 int32) {
 			if uint32(v3) > uint32(t4) {
 				goto l1
 			}
-			m.Mfn1085(v4, v1)
+			m.Mfn1100(v4, v1)
 			mem = m.Mmemory
 			v3 = v3 + v5 + int32(1)
 			t5 := int32(load32(mem, uint64(uint32(v4))+4))
@@ -4228,7 +5301,7 @@ func (m *Module) Mfn1084(v0, v1, v2, v3 int32) {
 		if uint32(v3) > uint32(v5) {
 			goto l1
 		}
-		m.Mfn1085(v4+int32(8), v1)
+		m.Mfn1100(v4+int32(8), v1)
 		mem = m.Mmemory
 		t7 := int32(load32(mem, uint64(uint32(v4))+12))
 		v1 = t7
@@ -4242,10 +5315,10 @@ l2:
 	m.Mg0 = v4 + int32(16)
 	return
 l1:
-	m.Mfn9(int32(0x47700), int32(142), int32(292752))
+	m.Mfn9(int32(292864), int32(142), int32(293008))
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn1083(v0, v1, v2 int32) {
+func (m *Module) Mfn1098(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9, v10, v11, v12 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(64)
@@ -4290,7 +5363,7 @@ l1:
 		if uint32(v6&int32(0xffff)) > uint32(4) {
 			goto l2
 		}
-		m.Mfn1007(v3+int32(32), v4, v9)
+		m.Mfn1018(v3+int32(32), v4, v9)
 		mem = m.Mmemory
 		v1 = v3 + int32(32) + int32(4)
 		{
@@ -4308,13 +5381,13 @@ l1:
 				v4 = t14
 				t15 := int32(load16(mem, uint64(uint32(v4))+138))
 				if uint32(t13+t15+int32(1)) < uint32(12) {
-					m.Mfn1084(v3+int32(20), v1, int32(1), v5)
+					m.Mfn1099(v3+int32(20), v1, int32(1), v5)
 					mem = m.Mmemory
 					goto l6
 				}
 				t16 := int32(load32(mem, uint64(uint32(v3))+60))
 				v6 = t16
-				m.Mfn1008(v1, int32(1))
+				m.Mfn1019(v1, int32(1))
 				mem = m.Mmemory
 				store32(mem, uint64(uint32(v3))+28, uint32(v5+int32(1)))
 				store32(mem, uint64(uint32(v3))+24, uint32(v6))
@@ -4332,7 +5405,7 @@ l1:
 					}
 					t21 := int32(load32(mem, uint64(uint32(v3))+52))
 					v6 = t21
-					m.Mfn1010(v1, int32(1))
+					m.Mfn1021(v1, int32(1))
 					mem = m.Mmemory
 					store32(mem, uint64(uint32(v3))+28, uint32(v5))
 					store32(mem, uint64(uint32(v3))+24, uint32(v6))
@@ -4340,7 +5413,7 @@ l1:
 					goto l6
 				}
 			l8:
-				m.Mfn1084(v3+int32(20), v1, int32(0), v5)
+				m.Mfn1099(v3+int32(20), v1, int32(0), v5)
 				mem = m.Mmemory
 			}
 		}
@@ -4365,7 +5438,7 @@ l1:
 			if uint32(v11) > uint32(4) {
 				goto l2
 			}
-			m.Mfn1007(v3+int32(32), v1, v6)
+			m.Mfn1018(v3+int32(32), v1, v6)
 			mem = m.Mmemory
 			{
 				{
@@ -4381,7 +5454,7 @@ l1:
 						if uint32(t29+t31+int32(1)) < uint32(12) {
 							goto l12
 						}
-						m.Mfn1008(v10, int32(5)-v11)
+						m.Mfn1019(v10, int32(5)-v11)
 						mem = m.Mmemory
 						goto l2
 					default:
@@ -4390,7 +5463,7 @@ l1:
 						t34 := int32(load32(mem, uint64(uint32(v3))+56))
 						t35 := int32(load16(mem, uint64(uint32(t34))+138))
 						if uint32(t33+t35+int32(1)) < uint32(12) {
-							m.Mfn1009(v3, v10)
+							m.Mfn1020(v3, v10)
 							mem = m.Mmemory
 							t36 := int32(load32(mem, uint64(uint32(v3))+4))
 							v6 = t36
@@ -4398,13 +5471,13 @@ l1:
 							v1 = t37
 							goto l14
 						}
-						m.Mfn1010(v10, int32(5)-v11)
+						m.Mfn1021(v10, int32(5)-v11)
 						mem = m.Mmemory
 						goto l2
 					}
 				}
 			l12:
-				m.Mfn1009(v3+int32(8), v10)
+				m.Mfn1020(v3+int32(8), v10)
 				mem = m.Mmemory
 				t38 := int32(load32(mem, uint64(uint32(v3))+12))
 				v6 = t38
@@ -4422,13 +5495,13 @@ l1:
 			goto l2
 		}
 		if v2 == 0 {
-			m.Mfn132(int32(295788))
+			m.Mfn133(int32(296044))
 			panic("wasm2go: unreachable")
 		}
 		t40 := int32(load32(mem, uint64(uint32(v2))+4))
 		v1 = t40
 		if v1 == 0 {
-			m.Mfn9(int32(293764), int32(33), int32(293800))
+			m.Mfn9(int32(294020), int32(33), int32(294056))
 			panic("wasm2go: unreachable")
 		}
 		store32(mem, uint64(uint32(v2))+4, uint32(v1+int32(-1)))
@@ -4451,7 +5524,7 @@ l2:
 	store32(mem, uint64(uint32(v0)), uint32(v8))
 	m.Mg0 = v3 + int32(64)
 }
-func (m *Module) Mfn1091(v0, v1 int32) {
+func (m *Module) Mfn1106(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -4470,7 +5543,7 @@ func (m *Module) Mfn1091(v0, v1 int32) {
 		v7 = t5
 		v8 = t4 + v7
 		if uint32(v8) >= uint32(12) {
-			m.Mfn9(int32(292768), int32(42), int32(0x477cc))
+			m.Mfn9(int32(293024), int32(42), int32(293068))
 			panic("wasm2go: unreachable")
 		}
 		t6 := int32(load32(mem, uint64(uint32(v1))+16))
@@ -4590,7 +5663,7 @@ func (m *Module) Mfn1091(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1090(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn1105(v0, v1, v2, v3 int32) {
 	var v4, v5 int32
 	t0 := m.Mg0
 	v4 = t0 - int32(16)
@@ -4609,7 +5682,7 @@ func (m *Module) Mfn1090(v0, v1, v2, v3 int32) {
 			if uint32(v3) > uint32(t4) {
 				goto l1
 			}
-			m.Mfn1091(v4, v1)
+			m.Mfn1106(v4, v1)
 			mem = m.Mmemory
 			v3 = v3 + v5 + int32(1)
 			t5 := int32(load32(mem, uint64(uint32(v4))+4))
@@ -4622,7 +5695,7 @@ func (m *Module) Mfn1090(v0, v1, v2, v3 int32) {
 		if uint32(v3) > uint32(v5) {
 			goto l1
 		}
-		m.Mfn1091(v4+int32(8), v1)
+		m.Mfn1106(v4+int32(8), v1)
 		mem = m.Mmemory
 		t7 := int32(load32(mem, uint64(uint32(v4))+12))
 		v1 = t7
@@ -4636,10 +5709,10 @@ l2:
 	m.Mg0 = v4 + int32(16)
 	return
 l1:
-	m.Mfn9(int32(0x47700), int32(142), int32(292752))
+	m.Mfn9(int32(292864), int32(142), int32(293008))
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn1089(v0, v1, v2 int32) {
+func (m *Module) Mfn1104(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9, v10 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(80)
@@ -4682,7 +5755,7 @@ l1:
 		if uint32(v5&int32(0xffff)) > uint32(4) {
 			goto l2
 		}
-		m.Mfn1015(v3+int32(48), v4, v7)
+		m.Mfn1026(v3+int32(48), v4, v7)
 		mem = m.Mmemory
 		v1 = v3 + int32(52)
 		{
@@ -4700,13 +5773,13 @@ l1:
 				v4 = t15
 				t16 := int32(load16(mem, uint64(uint32(v4))+138))
 				if uint32(t14+t16+int32(1)) < uint32(12) {
-					m.Mfn1090(v3+int32(36), v1, int32(1), v6)
+					m.Mfn1105(v3+int32(36), v1, int32(1), v6)
 					mem = m.Mmemory
 					goto l6
 				}
 				t17 := int32(load32(mem, uint64(uint32(v3))+76))
 				v5 = t17
-				m.Mfn1016(v1, int32(1))
+				m.Mfn1027(v1, int32(1))
 				mem = m.Mmemory
 				store32(mem, uint64(uint32(v3))+44, uint32(v6+int32(1)))
 				store32(mem, uint64(uint32(v3))+40, uint32(v5))
@@ -4724,7 +5797,7 @@ l1:
 					}
 					t22 := int32(load32(mem, uint64(uint32(v3))+68))
 					v5 = t22
-					m.Mfn1018(v1, int32(1))
+					m.Mfn1029(v1, int32(1))
 					mem = m.Mmemory
 					store32(mem, uint64(uint32(v3))+44, uint32(v6))
 					store32(mem, uint64(uint32(v3))+40, uint32(v5))
@@ -4732,7 +5805,7 @@ l1:
 					goto l6
 				}
 			l8:
-				m.Mfn1090(v3+int32(36), v1, int32(0), v6)
+				m.Mfn1105(v3+int32(36), v1, int32(0), v6)
 				mem = m.Mmemory
 			}
 		}
@@ -4757,7 +5830,7 @@ l1:
 			if uint32(v9) > uint32(4) {
 				goto l2
 			}
-			m.Mfn1015(v3+int32(48), v1, v5)
+			m.Mfn1026(v3+int32(48), v1, v5)
 			mem = m.Mmemory
 			{
 				{
@@ -4771,7 +5844,7 @@ l1:
 						if uint32(t30+t32+int32(1)) < uint32(12) {
 							goto l12
 						}
-						m.Mfn1016(v8, int32(5)-v9)
+						m.Mfn1027(v8, int32(5)-v9)
 						mem = m.Mmemory
 						goto l2
 					default:
@@ -4780,7 +5853,7 @@ l1:
 						t35 := int32(load32(mem, uint64(uint32(v3))+72))
 						t36 := int32(load16(mem, uint64(uint32(t35))+138))
 						if uint32(t34+t36+int32(1)) < uint32(12) {
-							m.Mfn1017(v3+int32(8), v8)
+							m.Mfn1028(v3+int32(8), v8)
 							mem = m.Mmemory
 							t37 := int32(load32(mem, uint64(uint32(v3))+12))
 							v5 = t37
@@ -4788,7 +5861,7 @@ l1:
 							v1 = t38
 							goto l14
 						}
-						m.Mfn1018(v8, int32(5)-v9)
+						m.Mfn1029(v8, int32(5)-v9)
 						mem = m.Mmemory
 						goto l2
 					case 2:
@@ -4800,7 +5873,7 @@ l1:
 					}
 				}
 			l12:
-				m.Mfn1017(v3+int32(16), v8)
+				m.Mfn1028(v3+int32(16), v8)
 				mem = m.Mmemory
 				t39 := int32(load32(mem, uint64(uint32(v3))+20))
 				v5 = t39
@@ -4824,7 +5897,7 @@ l2:
 	mem[uint64(uint32(v0))+12] = byte(v10)
 	m.Mg0 = v3 + int32(80)
 }
-func (m *Module) Mfn1094(v0, v1 int32) {
+func (m *Module) Mfn1109(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14, v15, v16, v17 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(96)
@@ -4843,7 +5916,7 @@ func (m *Module) Mfn1094(v0, v1 int32) {
 		v7 = t5
 		v8 = t4 + v7
 		if uint32(v8) >= uint32(12) {
-			m.Mfn9(int32(292768), int32(42), int32(0x477cc))
+			m.Mfn9(int32(293024), int32(42), int32(293068))
 			panic("wasm2go: unreachable")
 		}
 		t6 := int32(load32(mem, uint64(uint32(v1))+16))
@@ -4965,7 +6038,7 @@ func (m *Module) Mfn1094(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1093(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn1108(v0, v1, v2, v3 int32) {
 	var v4, v5 int32
 	t0 := m.Mg0
 	v4 = t0 - int32(16)
@@ -4984,7 +6057,7 @@ func (m *Module) Mfn1093(v0, v1, v2, v3 int32) {
 			if uint32(v3) > uint32(t4) {
 				goto l1
 			}
-			m.Mfn1094(v4, v1)
+			m.Mfn1109(v4, v1)
 			mem = m.Mmemory
 			v3 = v3 + v5 + int32(1)
 			t5 := int32(load32(mem, uint64(uint32(v4))+4))
@@ -4997,7 +6070,7 @@ func (m *Module) Mfn1093(v0, v1, v2, v3 int32) {
 		if uint32(v3) > uint32(v5) {
 			goto l1
 		}
-		m.Mfn1094(v4+int32(8), v1)
+		m.Mfn1109(v4+int32(8), v1)
 		mem = m.Mmemory
 		t7 := int32(load32(mem, uint64(uint32(v4))+12))
 		v1 = t7
@@ -5011,10 +6084,10 @@ l2:
 	m.Mg0 = v4 + int32(16)
 	return
 l1:
-	m.Mfn9(int32(0x47700), int32(142), int32(292752))
+	m.Mfn9(int32(292864), int32(142), int32(293008))
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn1092(v0, v1, v2 int32) {
+func (m *Module) Mfn1107(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9, v10 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(160)
@@ -5058,7 +6131,7 @@ l1:
 		if uint32(v6&int32(0xffff)) > uint32(4) {
 			goto l2
 		}
-		m.Mfn1019(v3+int32(128), v4, v8)
+		m.Mfn1030(v3+int32(128), v4, v8)
 		mem = m.Mmemory
 		v1 = v3 + int32(132)
 		{
@@ -5076,13 +6149,13 @@ l1:
 				v4 = t13
 				t14 := int32(load16(mem, uint64(uint32(v4))+1062))
 				if uint32(t12+t14+int32(1)) < uint32(12) {
-					m.Mfn1093(v3+int32(116), v1, int32(1), v5)
+					m.Mfn1108(v3+int32(116), v1, int32(1), v5)
 					mem = m.Mmemory
 					goto l6
 				}
 				t15 := int32(load32(mem, uint64(uint32(v3))+156))
 				v6 = t15
-				m.Mfn1020(v1, int32(1))
+				m.Mfn1031(v1, int32(1))
 				mem = m.Mmemory
 				store32(mem, uint64(uint32(v3))+124, uint32(v5+int32(1)))
 				store32(mem, uint64(uint32(v3))+120, uint32(v6))
@@ -5100,7 +6173,7 @@ l1:
 					}
 					t20 := int32(load32(mem, uint64(uint32(v3))+148))
 					v6 = t20
-					m.Mfn1022(v1, int32(1))
+					m.Mfn1033(v1, int32(1))
 					mem = m.Mmemory
 					store32(mem, uint64(uint32(v3))+124, uint32(v5))
 					store32(mem, uint64(uint32(v3))+120, uint32(v6))
@@ -5108,7 +6181,7 @@ l1:
 					goto l6
 				}
 			l8:
-				m.Mfn1093(v3+int32(116), v1, int32(0), v5)
+				m.Mfn1108(v3+int32(116), v1, int32(0), v5)
 				mem = m.Mmemory
 			}
 		}
@@ -5133,7 +6206,7 @@ l1:
 			if uint32(v10) > uint32(4) {
 				goto l2
 			}
-			m.Mfn1019(v3+int32(128), v1, v6)
+			m.Mfn1030(v3+int32(128), v1, v6)
 			mem = m.Mmemory
 			{
 				{
@@ -5147,7 +6220,7 @@ l1:
 						if uint32(t28+t30+int32(1)) < uint32(12) {
 							goto l12
 						}
-						m.Mfn1020(v9, int32(5)-v10)
+						m.Mfn1031(v9, int32(5)-v10)
 						mem = m.Mmemory
 						goto l2
 					default:
@@ -5156,7 +6229,7 @@ l1:
 						t33 := int32(load32(mem, uint64(uint32(v3))+152))
 						t34 := int32(load16(mem, uint64(uint32(t33))+1062))
 						if uint32(t32+t34+int32(1)) < uint32(12) {
-							m.Mfn1021(v3+int32(8), v9)
+							m.Mfn1032(v3+int32(8), v9)
 							mem = m.Mmemory
 							t35 := int32(load32(mem, uint64(uint32(v3))+12))
 							v6 = t35
@@ -5164,7 +6237,7 @@ l1:
 							v1 = t36
 							goto l14
 						}
-						m.Mfn1022(v9, int32(5)-v10)
+						m.Mfn1033(v9, int32(5)-v10)
 						mem = m.Mmemory
 						goto l2
 					case 2:
@@ -5176,7 +6249,7 @@ l1:
 					}
 				}
 			l12:
-				m.Mfn1021(v3+int32(16), v9)
+				m.Mfn1032(v3+int32(16), v9)
 				mem = m.Mmemory
 				t37 := int32(load32(mem, uint64(uint32(v3))+20))
 				v6 = t37
@@ -5197,7 +6270,7 @@ l2:
 	store32(mem, uint64(uint32(v0))+96, uint32(v4))
 	m.Mg0 = v3 + int32(160)
 }
-func (m *Module) Mfn1097(v0, v1 int32) {
+func (m *Module) Mfn1112(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13 int32
 	var v14, v15 int64
 	mem := m.Mmemory
@@ -5214,7 +6287,7 @@ func (m *Module) Mfn1097(v0, v1 int32) {
 		v6 = t4
 		v7 = t3 + v6
 		if uint32(v7) >= uint32(12) {
-			m.Mfn9(int32(292768), int32(42), int32(0x477cc))
+			m.Mfn9(int32(293024), int32(42), int32(293068))
 			panic("wasm2go: unreachable")
 		}
 		t5 := int32(load32(mem, uint64(uint32(v1))+16))
@@ -5329,7 +6402,7 @@ func (m *Module) Mfn1097(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1096(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn1111(v0, v1, v2, v3 int32) {
 	var v4, v5 int32
 	t0 := m.Mg0
 	v4 = t0 - int32(16)
@@ -5348,7 +6421,7 @@ func (m *Module) Mfn1096(v0, v1, v2, v3 int32) {
 			if uint32(v3) > uint32(t4) {
 				goto l1
 			}
-			m.Mfn1097(v4, v1)
+			m.Mfn1112(v4, v1)
 			mem = m.Mmemory
 			v3 = v3 + v5 + int32(1)
 			t5 := int32(load32(mem, uint64(uint32(v4))+4))
@@ -5361,7 +6434,7 @@ func (m *Module) Mfn1096(v0, v1, v2, v3 int32) {
 		if uint32(v3) > uint32(v5) {
 			goto l1
 		}
-		m.Mfn1097(v4+int32(8), v1)
+		m.Mfn1112(v4+int32(8), v1)
 		mem = m.Mmemory
 		t7 := int32(load32(mem, uint64(uint32(v4))+12))
 		v1 = t7
@@ -5375,10 +6448,10 @@ l2:
 	m.Mg0 = v4 + int32(16)
 	return
 l1:
-	m.Mfn9(int32(0x47700), int32(142), int32(292752))
+	m.Mfn9(int32(292864), int32(142), int32(293008))
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn1095(v0, v1, v2 int32) {
+func (m *Module) Mfn1110(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9 int32
 	var v10, v11 int64
 	var v12 int32
@@ -5424,7 +6497,7 @@ l1:
 		if uint32(v6&int32(0xffff)) > uint32(4) {
 			goto l2
 		}
-		m.Mfn1023(v3+int32(32), v4, v9)
+		m.Mfn1034(v3+int32(32), v4, v9)
 		mem = m.Mmemory
 		v1 = v3 + int32(36)
 		{
@@ -5442,13 +6515,13 @@ l1:
 				v4 = t14
 				t15 := int32(load16(mem, uint64(uint32(v4))+182))
 				if uint32(t13+t15+int32(1)) < uint32(12) {
-					m.Mfn1096(v3+int32(20), v1, int32(1), v5)
+					m.Mfn1111(v3+int32(20), v1, int32(1), v5)
 					mem = m.Mmemory
 					goto l6
 				}
 				t16 := int32(load32(mem, uint64(uint32(v3))+60))
 				v6 = t16
-				m.Mfn1024(v1, int32(1))
+				m.Mfn1035(v1, int32(1))
 				mem = m.Mmemory
 				store32(mem, uint64(uint32(v3))+28, uint32(v5+int32(1)))
 				store32(mem, uint64(uint32(v3))+24, uint32(v6))
@@ -5466,7 +6539,7 @@ l1:
 					}
 					t21 := int32(load32(mem, uint64(uint32(v3))+52))
 					v6 = t21
-					m.Mfn1026(v1, int32(1))
+					m.Mfn1037(v1, int32(1))
 					mem = m.Mmemory
 					store32(mem, uint64(uint32(v3))+28, uint32(v5))
 					store32(mem, uint64(uint32(v3))+24, uint32(v6))
@@ -5474,7 +6547,7 @@ l1:
 					goto l6
 				}
 			l8:
-				m.Mfn1096(v3+int32(20), v1, int32(0), v5)
+				m.Mfn1111(v3+int32(20), v1, int32(0), v5)
 				mem = m.Mmemory
 			}
 		}
@@ -5499,7 +6572,7 @@ l1:
 			if uint32(v12) > uint32(4) {
 				goto l2
 			}
-			m.Mfn1023(v3+int32(32), v1, v6)
+			m.Mfn1034(v3+int32(32), v1, v6)
 			mem = m.Mmemory
 			{
 				{
@@ -5513,7 +6586,7 @@ l1:
 						if uint32(t29+t31+int32(1)) < uint32(12) {
 							goto l12
 						}
-						m.Mfn1024(v8, int32(5)-v12)
+						m.Mfn1035(v8, int32(5)-v12)
 						mem = m.Mmemory
 						goto l2
 					default:
@@ -5522,7 +6595,7 @@ l1:
 						t34 := int32(load32(mem, uint64(uint32(v3))+56))
 						t35 := int32(load16(mem, uint64(uint32(t34))+182))
 						if uint32(t33+t35+int32(1)) < uint32(12) {
-							m.Mfn1025(v3, v8)
+							m.Mfn1036(v3, v8)
 							mem = m.Mmemory
 							t36 := int32(load32(mem, uint64(uint32(v3))+4))
 							v6 = t36
@@ -5530,7 +6603,7 @@ l1:
 							v1 = t37
 							goto l14
 						}
-						m.Mfn1026(v8, int32(5)-v12)
+						m.Mfn1037(v8, int32(5)-v12)
 						mem = m.Mmemory
 						goto l2
 					case 2:
@@ -5542,7 +6615,7 @@ l1:
 					}
 				}
 			l12:
-				m.Mfn1025(v3+int32(8), v8)
+				m.Mfn1036(v3+int32(8), v8)
 				mem = m.Mmemory
 				t38 := int32(load32(mem, uint64(uint32(v3))+12))
 				v6 = t38
@@ -5564,7 +6637,7 @@ l2:
 	mem[uint64(uint32(v0))] = byte(v7)
 	m.Mg0 = v3 + int32(64)
 }
-func (m *Module) Mfn1125(v0, v1 int32) {
+func (m *Module) Mfn1143(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14 int32
 	var v15 int64
 	t0 := m.Mg0
@@ -5584,7 +6657,7 @@ func (m *Module) Mfn1125(v0, v1 int32) {
 		v7 = t5
 		v8 = t4 + v7
 		if uint32(v8) >= uint32(12) {
-			m.Mfn9(int32(292768), int32(42), int32(0x477cc))
+			m.Mfn9(int32(293024), int32(42), int32(293068))
 			panic("wasm2go: unreachable")
 		}
 		t6 := int32(load32(mem, uint64(uint32(v1))+16))
@@ -5713,7 +6786,7 @@ func (m *Module) Mfn1125(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1124(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn1142(v0, v1, v2, v3 int32) {
 	var v4, v5 int32
 	t0 := m.Mg0
 	v4 = t0 - int32(16)
@@ -5732,7 +6805,7 @@ func (m *Module) Mfn1124(v0, v1, v2, v3 int32) {
 			if uint32(v3) > uint32(t4) {
 				goto l1
 			}
-			m.Mfn1125(v4, v1)
+			m.Mfn1143(v4, v1)
 			mem = m.Mmemory
 			v3 = v3 + v5 + int32(1)
 			t5 := int32(load32(mem, uint64(uint32(v4))+4))
@@ -5745,7 +6818,7 @@ func (m *Module) Mfn1124(v0, v1, v2, v3 int32) {
 		if uint32(v3) > uint32(v5) {
 			goto l1
 		}
-		m.Mfn1125(v4+int32(8), v1)
+		m.Mfn1143(v4+int32(8), v1)
 		mem = m.Mmemory
 		t7 := int32(load32(mem, uint64(uint32(v4))+12))
 		v1 = t7
@@ -5759,10 +6832,10 @@ l2:
 	m.Mg0 = v4 + int32(16)
 	return
 l1:
-	m.Mfn9(int32(0x47700), int32(142), int32(292752))
+	m.Mfn9(int32(292864), int32(142), int32(293008))
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn1123(v0, v1, v2 int32) {
+func (m *Module) Mfn1141(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9 int32
 	var v10 int64
 	t0 := m.Mg0
@@ -5812,7 +6885,7 @@ l1:
 			if uint32(v7&int32(0xffff)) > uint32(4) {
 				goto l2
 			}
-			m.Mfn1056(v3+int32(64), v4, v5)
+			m.Mfn1071(v3+int32(64), v4, v5)
 			mem = m.Mmemory
 			v7 = v3 + int32(64) + int32(4)
 			{
@@ -5830,13 +6903,13 @@ l1:
 					v4 = t17
 					t18 := int32(load16(mem, uint64(uint32(v4))+402))
 					if uint32(t16+t18+int32(1)) < uint32(12) {
-						m.Mfn1124(v3+int32(52), v7, int32(1), v6)
+						m.Mfn1142(v3+int32(52), v7, int32(1), v6)
 						mem = m.Mmemory
 						goto l6
 					}
 					t19 := int32(load32(mem, uint64(uint32(v3))+92))
 					v1 = t19
-					m.Mfn1057(v7, int32(1))
+					m.Mfn1072(v7, int32(1))
 					mem = m.Mmemory
 					store32(mem, uint64(uint32(v3))+60, uint32(v6+int32(1)))
 					store32(mem, uint64(uint32(v3))+56, uint32(v1))
@@ -5854,7 +6927,7 @@ l1:
 						}
 						t24 := int32(load32(mem, uint64(uint32(v3))+84))
 						v1 = t24
-						m.Mfn1059(v7, int32(1))
+						m.Mfn1074(v7, int32(1))
 						mem = m.Mmemory
 						store32(mem, uint64(uint32(v3))+60, uint32(v6))
 						store32(mem, uint64(uint32(v3))+56, uint32(v1))
@@ -5862,7 +6935,7 @@ l1:
 						goto l6
 					}
 				l8:
-					m.Mfn1124(v3+int32(52), v7, int32(0), v6)
+					m.Mfn1142(v3+int32(52), v7, int32(0), v6)
 					mem = m.Mmemory
 				}
 			}
@@ -5887,7 +6960,7 @@ l1:
 				if uint32(v9) > uint32(4) {
 					goto l2
 				}
-				m.Mfn1056(v3+int32(64), v7, v1)
+				m.Mfn1071(v3+int32(64), v7, v1)
 				mem = m.Mmemory
 				{
 					{
@@ -5903,7 +6976,7 @@ l1:
 							if uint32(t32+t34+int32(1)) < uint32(12) {
 								goto l12
 							}
-							m.Mfn1057(v8, int32(5)-v9)
+							m.Mfn1072(v8, int32(5)-v9)
 							mem = m.Mmemory
 							goto l2
 						default:
@@ -5912,7 +6985,7 @@ l1:
 							t37 := int32(load32(mem, uint64(uint32(v3))+88))
 							t38 := int32(load16(mem, uint64(uint32(t37))+402))
 							if uint32(t36+t38+int32(1)) < uint32(12) {
-								m.Mfn1058(v3, v8)
+								m.Mfn1073(v3, v8)
 								mem = m.Mmemory
 								t39 := int32(load32(mem, uint64(uint32(v3))+4))
 								v1 = t39
@@ -5920,13 +6993,13 @@ l1:
 								v7 = t40
 								goto l14
 							}
-							m.Mfn1059(v8, int32(5)-v9)
+							m.Mfn1074(v8, int32(5)-v9)
 							mem = m.Mmemory
 							goto l2
 						}
 					}
 				l12:
-					m.Mfn1058(v3+int32(8), v8)
+					m.Mfn1073(v3+int32(8), v8)
 					mem = m.Mmemory
 					t41 := int32(load32(mem, uint64(uint32(v3))+12))
 					v1 = t41
@@ -5944,13 +7017,13 @@ l1:
 				goto l2
 			}
 			if v2 == 0 {
-				m.Mfn132(int32(295788))
+				m.Mfn133(int32(296044))
 				panic("wasm2go: unreachable")
 			}
 			t43 := int32(load32(mem, uint64(uint32(v2))+4))
 			v7 = t43
 			if v7 == 0 {
-				m.Mfn9(int32(293764), int32(33), int32(293800))
+				m.Mfn9(int32(294020), int32(33), int32(294056))
 				panic("wasm2go: unreachable")
 			}
 			store32(mem, uint64(uint32(v2))+4, uint32(v7+int32(-1)))
@@ -5981,7 +7054,7 @@ l1:
 		return
 	}
 }
-func (m *Module) Mfn1132(v0, v1 int32) {
+func (m *Module) Mfn1150(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12 int32
 	var v13 int64
 	var v14, v15 int32
@@ -6002,7 +7075,7 @@ func (m *Module) Mfn1132(v0, v1 int32) {
 		v7 = t5
 		v8 = t4 + v7
 		if uint32(v8) >= uint32(12) {
-			m.Mfn9(int32(292768), int32(42), int32(0x477cc))
+			m.Mfn9(int32(293024), int32(42), int32(293068))
 			panic("wasm2go: unreachable")
 		}
 		t6 := int32(load32(mem, uint64(uint32(v1))+16))
@@ -6123,7 +7196,7 @@ func (m *Module) Mfn1132(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1131(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn1149(v0, v1, v2, v3 int32) {
 	var v4, v5 int32
 	t0 := m.Mg0
 	v4 = t0 - int32(16)
@@ -6142,7 +7215,7 @@ func (m *Module) Mfn1131(v0, v1, v2, v3 int32) {
 			if uint32(v3) > uint32(t4) {
 				goto l1
 			}
-			m.Mfn1132(v4, v1)
+			m.Mfn1150(v4, v1)
 			mem = m.Mmemory
 			v3 = v3 + v5 + int32(1)
 			t5 := int32(load32(mem, uint64(uint32(v4))+4))
@@ -6155,7 +7228,7 @@ func (m *Module) Mfn1131(v0, v1, v2, v3 int32) {
 		if uint32(v3) > uint32(v5) {
 			goto l1
 		}
-		m.Mfn1132(v4+int32(8), v1)
+		m.Mfn1150(v4+int32(8), v1)
 		mem = m.Mmemory
 		t7 := int32(load32(mem, uint64(uint32(v4))+12))
 		v1 = t7
@@ -6169,10 +7242,10 @@ l2:
 	m.Mg0 = v4 + int32(16)
 	return
 l1:
-	m.Mfn9(int32(0x47700), int32(142), int32(292752))
+	m.Mfn9(int32(292864), int32(142), int32(293008))
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn1130(v0, v1, v2 int32) {
+func (m *Module) Mfn1148(v0, v1, v2 int32) {
 	var v3, v4, v5, v6 int32
 	var v7 int64
 	var v8, v9, v10 int32
@@ -6220,7 +7293,7 @@ l1:
 		if uint32(v6&int32(0xffff)) > uint32(4) {
 			goto l2
 		}
-		m.Mfn763(v3+int32(48), v4, v8)
+		m.Mfn775(v3+int32(48), v4, v8)
 		mem = m.Mmemory
 		v1 = v3 + int32(52)
 		{
@@ -6238,13 +7311,13 @@ l1:
 				v4 = t15
 				t16 := int32(load16(mem, uint64(uint32(v4))+270))
 				if uint32(t14+t16+int32(1)) < uint32(12) {
-					m.Mfn1131(v3+int32(36), v1, int32(1), v5)
+					m.Mfn1149(v3+int32(36), v1, int32(1), v5)
 					mem = m.Mmemory
 					goto l6
 				}
 				t17 := int32(load32(mem, uint64(uint32(v3))+76))
 				v6 = t17
-				m.Mfn1063(v1, int32(1))
+				m.Mfn1078(v1, int32(1))
 				mem = m.Mmemory
 				store32(mem, uint64(uint32(v3))+44, uint32(v5+int32(1)))
 				store32(mem, uint64(uint32(v3))+40, uint32(v6))
@@ -6262,7 +7335,7 @@ l1:
 					}
 					t22 := int32(load32(mem, uint64(uint32(v3))+68))
 					v6 = t22
-					m.Mfn1065(v1, int32(1))
+					m.Mfn1080(v1, int32(1))
 					mem = m.Mmemory
 					store32(mem, uint64(uint32(v3))+44, uint32(v5))
 					store32(mem, uint64(uint32(v3))+40, uint32(v6))
@@ -6270,7 +7343,7 @@ l1:
 					goto l6
 				}
 			l8:
-				m.Mfn1131(v3+int32(36), v1, int32(0), v5)
+				m.Mfn1149(v3+int32(36), v1, int32(0), v5)
 				mem = m.Mmemory
 			}
 		}
@@ -6295,7 +7368,7 @@ l1:
 			if uint32(v10) > uint32(4) {
 				goto l2
 			}
-			m.Mfn763(v3+int32(48), v1, v6)
+			m.Mfn775(v3+int32(48), v1, v6)
 			mem = m.Mmemory
 			{
 				{
@@ -6309,7 +7382,7 @@ l1:
 						if uint32(t30+t32+int32(1)) < uint32(12) {
 							goto l12
 						}
-						m.Mfn1063(v9, int32(5)-v10)
+						m.Mfn1078(v9, int32(5)-v10)
 						mem = m.Mmemory
 						goto l2
 					default:
@@ -6318,7 +7391,7 @@ l1:
 						t35 := int32(load32(mem, uint64(uint32(v3))+72))
 						t36 := int32(load16(mem, uint64(uint32(t35))+270))
 						if uint32(t34+t36+int32(1)) < uint32(12) {
-							m.Mfn1064(v3, v9)
+							m.Mfn1079(v3, v9)
 							mem = m.Mmemory
 							t37 := int32(load32(mem, uint64(uint32(v3))+4))
 							v6 = t37
@@ -6326,7 +7399,7 @@ l1:
 							v1 = t38
 							goto l14
 						}
-						m.Mfn1065(v9, int32(5)-v10)
+						m.Mfn1080(v9, int32(5)-v10)
 						mem = m.Mmemory
 						goto l2
 					case 2:
@@ -6338,7 +7411,7 @@ l1:
 					}
 				}
 			l12:
-				m.Mfn1064(v3+int32(8), v9)
+				m.Mfn1079(v3+int32(8), v9)
 				mem = m.Mmemory
 				t39 := int32(load32(mem, uint64(uint32(v3))+12))
 				v6 = t39
@@ -6362,7 +7435,7 @@ l2:
 	store32(mem, uint64(uint32(v0))+24, uint32(v4))
 	m.Mg0 = v3 + int32(80)
 }
-func (m *Module) Mfn1135(v0, v1 int32) {
+func (m *Module) Mfn1153(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12 int32
 	var v13 int64
 	var v14, v15 int32
@@ -6383,7 +7456,7 @@ func (m *Module) Mfn1135(v0, v1 int32) {
 		v7 = t5
 		v8 = t4 + v7
 		if uint32(v8) >= uint32(12) {
-			m.Mfn9(int32(292768), int32(42), int32(0x477cc))
+			m.Mfn9(int32(293024), int32(42), int32(293068))
 			panic("wasm2go: unreachable")
 		}
 		t6 := int32(load32(mem, uint64(uint32(v1))+16))
@@ -6512,7 +7585,7 @@ func (m *Module) Mfn1135(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1134(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn1152(v0, v1, v2, v3 int32) {
 	var v4, v5 int32
 	t0 := m.Mg0
 	v4 = t0 - int32(16)
@@ -6531,7 +7604,7 @@ func (m *Module) Mfn1134(v0, v1, v2, v3 int32) {
 			if uint32(v3) > uint32(t4) {
 				goto l1
 			}
-			m.Mfn1135(v4, v1)
+			m.Mfn1153(v4, v1)
 			mem = m.Mmemory
 			v3 = v3 + v5 + int32(1)
 			t5 := int32(load32(mem, uint64(uint32(v4))+4))
@@ -6544,7 +7617,7 @@ func (m *Module) Mfn1134(v0, v1, v2, v3 int32) {
 		if uint32(v3) > uint32(v5) {
 			goto l1
 		}
-		m.Mfn1135(v4+int32(8), v1)
+		m.Mfn1153(v4+int32(8), v1)
 		mem = m.Mmemory
 		t7 := int32(load32(mem, uint64(uint32(v4))+12))
 		v1 = t7
@@ -6558,10 +7631,10 @@ l2:
 	m.Mg0 = v4 + int32(16)
 	return
 l1:
-	m.Mfn9(int32(0x47700), int32(142), int32(292752))
+	m.Mfn9(int32(292864), int32(142), int32(293008))
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn1133(v0, v1, v2 int32) {
+func (m *Module) Mfn1151(v0, v1, v2 int32) {
 	var v3, v4, v5, v6 int32
 	var v7 int64
 	var v8, v9, v10 int32
@@ -6613,7 +7686,7 @@ l1:
 		if uint32(v6&int32(0xffff)) > uint32(4) {
 			goto l2
 		}
-		m.Mfn1036(v3+int32(64), v4, v8)
+		m.Mfn1051(v3+int32(64), v4, v8)
 		mem = m.Mmemory
 		v6 = v3 + int32(64) + int32(4)
 		{
@@ -6631,13 +7704,13 @@ l1:
 				v4 = t17
 				t18 := int32(load16(mem, uint64(uint32(v4))+446))
 				if uint32(t16+t18+int32(1)) < uint32(12) {
-					m.Mfn1134(v3+int32(52), v6, int32(1), v5)
+					m.Mfn1152(v3+int32(52), v6, int32(1), v5)
 					mem = m.Mmemory
 					goto l6
 				}
 				t19 := int32(load32(mem, uint64(uint32(v3))+92))
 				v1 = t19
-				m.Mfn1066(v6, int32(1))
+				m.Mfn1081(v6, int32(1))
 				mem = m.Mmemory
 				store32(mem, uint64(uint32(v3))+60, uint32(v5+int32(1)))
 				store32(mem, uint64(uint32(v3))+56, uint32(v1))
@@ -6655,7 +7728,7 @@ l1:
 					}
 					t24 := int32(load32(mem, uint64(uint32(v3))+84))
 					v1 = t24
-					m.Mfn1068(v6, int32(1))
+					m.Mfn1083(v6, int32(1))
 					mem = m.Mmemory
 					store32(mem, uint64(uint32(v3))+60, uint32(v5))
 					store32(mem, uint64(uint32(v3))+56, uint32(v1))
@@ -6663,7 +7736,7 @@ l1:
 					goto l6
 				}
 			l8:
-				m.Mfn1134(v3+int32(52), v6, int32(0), v5)
+				m.Mfn1152(v3+int32(52), v6, int32(0), v5)
 				mem = m.Mmemory
 			}
 		}
@@ -6688,7 +7761,7 @@ l1:
 			if uint32(v10) > uint32(4) {
 				goto l2
 			}
-			m.Mfn1036(v3+int32(64), v6, v1)
+			m.Mfn1051(v3+int32(64), v6, v1)
 			mem = m.Mmemory
 			{
 				{
@@ -6702,7 +7775,7 @@ l1:
 						if uint32(t32+t34+int32(1)) < uint32(12) {
 							goto l12
 						}
-						m.Mfn1066(v9, int32(5)-v10)
+						m.Mfn1081(v9, int32(5)-v10)
 						mem = m.Mmemory
 						goto l2
 					default:
@@ -6711,7 +7784,7 @@ l1:
 						t37 := int32(load32(mem, uint64(uint32(v3))+88))
 						t38 := int32(load16(mem, uint64(uint32(t37))+446))
 						if uint32(t36+t38+int32(1)) < uint32(12) {
-							m.Mfn1067(v3, v9)
+							m.Mfn1082(v3, v9)
 							mem = m.Mmemory
 							t39 := int32(load32(mem, uint64(uint32(v3))+4))
 							v1 = t39
@@ -6719,7 +7792,7 @@ l1:
 							v6 = t40
 							goto l14
 						}
-						m.Mfn1068(v9, int32(5)-v10)
+						m.Mfn1083(v9, int32(5)-v10)
 						mem = m.Mmemory
 						goto l2
 					case 2:
@@ -6731,7 +7804,7 @@ l1:
 					}
 				}
 			l12:
-				m.Mfn1067(v3+int32(8), v9)
+				m.Mfn1082(v3+int32(8), v9)
 				mem = m.Mmemory
 				t41 := int32(load32(mem, uint64(uint32(v3))+12))
 				v1 = t41
@@ -6759,7 +7832,7 @@ l2:
 	store32(mem, uint64(uint32(v0))+40, uint32(v4))
 	m.Mg0 = v3 + int32(96)
 }
-func (m *Module) Mfn1136(v0, v1 int32) {
+func (m *Module) Mfn1154(v0, v1 int32) {
 	var v2, v3, v4 int32
 	var v5 int64
 	v2 = int32(128)
@@ -6790,7 +7863,7 @@ l0:
 	t7 := int32(load32(mem, uint64(uint32(v0))+12))
 	store32(mem, uint64(uint32(v0))+12, uint32(t7+int32(-1)))
 }
-func (m *Module) Mfn1146(v0 int32) {
+func (m *Module) Mfn1164(v0 int32) {
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	t1 := int32(load32(mem, uint64(uint32(v0))+4))
@@ -6805,10 +7878,10 @@ func (m *Module) Mfn1146(v0 int32) {
 		if t4 < int32(-0x7ffffffe) {
 			return
 		}
-		m.Mfn670(v0 + int32(24))
+		m.Mfn682(v0 + int32(24))
 	}
 }
-func (m *Module) Mfn1144(v0 int32) {
+func (m *Module) Mfn1162(v0 int32) {
 	var v1, v2, v3 int32
 	mem := m.Mmemory
 	{
@@ -6816,7 +7889,7 @@ func (m *Module) Mfn1144(v0 int32) {
 		v1 = t0
 		switch v1 >> 31 & (v1 + int32(-0x7fffffff)) {
 		case 0:
-			m.Mfn1146(v0)
+			m.Mfn1164(v0)
 			mem = m.Mmemory
 			return
 		case 1:
@@ -6830,7 +7903,7 @@ func (m *Module) Mfn1144(v0 int32) {
 				}
 				v1 = v2
 			l12:
-				m.Mfn1146(v1)
+				m.Mfn1164(v1)
 				mem = m.Mmemory
 				v1 = v1 + int32(40)
 				v3 = v3 + int32(-1)
@@ -6887,7 +7960,7 @@ func (m *Module) Mfn1144(v0 int32) {
 			t18 := int32(load32(mem, uint64(uint32(v0))+8))
 			v1 = t18
 			t19 := int32(load32(mem, uint64(uint32(v0))+12))
-			m.Mfn180(v1, t19)
+			m.Mfn181(v1, t19)
 			mem = m.Mmemory
 			t20 := int32(load32(mem, uint64(uint32(v0))+4))
 			m.Mfn41(t20, v1, int32(4), int32(12))
@@ -6902,7 +7975,7 @@ func (m *Module) Mfn1144(v0 int32) {
 		}
 	}
 }
-func (m *Module) Mfn1147(v0 int32) int32 {
+func (m *Module) Mfn1165(v0 int32) int32 {
 	var v1, v2, v3, v4 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+80))
@@ -6966,13 +8039,13 @@ l0:
 	}
 	return p11
 }
-func (m *Module) Mfn1145(v0 int32) {
+func (m *Module) Mfn1163(v0 int32) {
 	var v1 int32
 	{
 		if v0 == 0 {
 			return
 		}
-		_ = m.Mfn1147(v0 + int32(8))
+		_ = m.Mfn1165(v0 + int32(8))
 		t1 := int32(load32(m.Mmemory, uint64(uint32(v0))))
 		t2 := v0
 		v1 = t1
@@ -6980,10 +8053,10 @@ func (m *Module) Mfn1145(v0 int32) {
 		if v1 != int32(1) {
 			return
 		}
-		m.Mfn664(v0)
+		m.Mfn676(v0)
 	}
 }
-func (m *Module) Mfn1142(v0 int32) {
+func (m *Module) Mfn1160(v0 int32) {
 	var v1, v2, v3, v4 int32
 	{
 		t0 := int32(load32(m.Mmemory, uint64(uint32(v0))+12))
@@ -7020,9 +8093,9 @@ func (m *Module) Mfn1142(v0 int32) {
 			v0 = v2 + v0*int32(56)
 		l2:
 			{
-				m.Mfn1144(v0)
+				m.Mfn1162(v0)
 				t10 := int32(load32(m.Mmemory, uint64(uint32(v0+int32(52)))))
-				m.Mfn1145(t10)
+				m.Mfn1163(t10)
 				v0 = v0 + int32(56)
 				v3 = v3 + int32(-1)
 				if v3 != 0 {
@@ -7042,9 +8115,9 @@ func (m *Module) Mfn1142(v0 int32) {
 		v0 = p11
 	l3:
 		{
-			m.Mfn1144(v2)
+			m.Mfn1162(v2)
 			t12 := int32(load32(m.Mmemory, uint64(uint32(v2+int32(52)))))
-			m.Mfn1145(t12)
+			m.Mfn1163(t12)
 			v2 = v2 + int32(56)
 			v0 = v0 + int32(-1)
 			if v0 != 0 {
@@ -7053,7 +8126,7 @@ func (m *Module) Mfn1142(v0 int32) {
 		}
 	}
 }
-func (m *Module) Mfn1140(v0 int32) {
+func (m *Module) Mfn1158(v0 int32) {
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+24))
 	t1 := int32(load32(mem, uint64(uint32(v0))+28))
@@ -7067,13 +8140,13 @@ func (m *Module) Mfn1140(v0 int32) {
 	t5 := int32(load32(mem, uint64(uint32(v0))+52))
 	m.Mfn41(t4, t5, int32(1), int32(1))
 	mem = m.Mmemory
-	m.Mfn1142(v0)
+	m.Mfn1160(v0)
 	mem = m.Mmemory
 	t6 := int32(load32(mem, uint64(uint32(v0))))
 	t7 := int32(load32(mem, uint64(uint32(v0))+4))
 	m.Mfn41(t6, t7, int32(8), int32(56))
 }
-func (m *Module) Mfn1143(v0, v1 int32) {
+func (m *Module) Mfn1161(v0, v1 int32) {
 	var v2, v3 int32
 	mem := m.Mmemory
 	if v1 == 0 {
@@ -7107,7 +8180,7 @@ l1:
 		goto l2
 	}
 }
-func (m *Module) Mfn1141(v0, v1 int32) {
+func (m *Module) Mfn1159(v0, v1 int32) {
 	var v2 int32
 	var v3 int64
 	var v4, v5 int32
@@ -7145,7 +8218,7 @@ func (m *Module) Mfn1141(v0, v1 int32) {
 			t4 := int32(load32(mem, uint64(uint32(v4+int32(-8)))))
 			v5 = t4
 			t5 := int32(load32(mem, uint64(uint32(v4+int32(-4)))))
-			m.Mfn1143(v5, t5)
+			m.Mfn1161(v5, t5)
 			mem = m.Mmemory
 			t6 := int32(load32(mem, uint64(uint32(v4+int32(-12)))))
 			m.Mfn41(t6, v5, int32(4), int32(36))
@@ -7158,7 +8231,7 @@ func (m *Module) Mfn1141(v0, v1 int32) {
 		}
 	}
 }
-func (m *Module) Mfn1138(v0 int32) {
+func (m *Module) Mfn1156(v0 int32) {
 	var v1, v2, v3 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+364))
@@ -7172,7 +8245,7 @@ func (m *Module) Mfn1138(v0 int32) {
 			goto l0
 		}
 		t3 := int32(load32(mem, uint64(uint32(v0))+364))
-		m.Mfn126(t3)
+		m.Mfn127(t3)
 		mem = m.Mmemory
 	}
 l0:
@@ -7185,7 +8258,7 @@ l0:
 		if t6 == int32(-1) {
 			goto l1
 		}
-		m.Mfn1140(v0 + int32(136))
+		m.Mfn1158(v0 + int32(136))
 		mem = m.Mmemory
 	}
 l1:
@@ -7198,7 +8271,7 @@ l1:
 		t8 := int32(load32(mem, uint64(uint32(v0))+208))
 		v2 = t8
 		t9 := int32(load32(mem, uint64(uint32(v0))+220))
-		m.Mfn1141(v2, t9)
+		m.Mfn1159(v2, t9)
 		mem = m.Mmemory
 		t10 := v1
 		v3 = (v1*int32(24) + int32(31)) & int32(-8)
@@ -7215,7 +8288,7 @@ l2:
 		if t11 == 0 {
 			goto l3
 		}
-		m.Mfn307(v0 + int32(296))
+		m.Mfn309(v0 + int32(296))
 		mem = m.Mmemory
 	}
 l3:
@@ -7224,7 +8297,7 @@ l3:
 		if t12 < int32(-0x7ffffffe) {
 			goto l4
 		}
-		m.Mfn670(v0 + int32(384))
+		m.Mfn682(v0 + int32(384))
 		mem = m.Mmemory
 	}
 l4:
@@ -7257,7 +8330,7 @@ l5:
 		m.Mfn10(v0, int32(408), int32(8))
 	}
 }
-func (m *Module) Mfn1137(v0 int32) {
+func (m *Module) Mfn1155(v0 int32) {
 	var v1, v2 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+120))
@@ -7271,7 +8344,7 @@ func (m *Module) Mfn1137(v0 int32) {
 			goto l0
 		}
 		t3 := int32(load32(mem, uint64(uint32(v0))+120))
-		m.Mfn126(t3)
+		m.Mfn127(t3)
 		mem = m.Mmemory
 	}
 l0:
@@ -7286,7 +8359,7 @@ l0:
 			goto l1
 		}
 		t7 := int32(load32(mem, uint64(uint32(v0))+124))
-		m.Mfn1138(t7)
+		m.Mfn1156(t7)
 		mem = m.Mmemory
 	}
 l1:
@@ -7304,7 +8377,7 @@ l1:
 			goto l2
 		}
 		t13 := int32(load32(mem, uint64(uint32(v0))+112))
-		m.Mfn1138(t13)
+		m.Mfn1156(t13)
 		mem = m.Mmemory
 	}
 l2:
@@ -7317,7 +8390,7 @@ l2:
 	if v1 != int32(1) {
 		goto l3
 	}
-	m.Mfn303(v0 + int32(128))
+	m.Mfn305(v0 + int32(128))
 	mem = m.Mmemory
 l3:
 	t17 := int32(load32(mem, uint64(uint32(v0))+132))
@@ -7349,11 +8422,11 @@ l4:
 		m.Mfn10(v0, int32(152), int32(8))
 	}
 }
-func (m *Module) Mfn1149(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn1167(v0, v1, v2, v3 int32) {
 	var v4, v5, v6 int32
 	mem := m.Mmemory
 	if uint32(v3) > uint32(v2) {
-		m.Mfn16(int32(0), v3, v2, int32(576808))
+		m.Mfn16(int32(0), v3, v2, int32(577320))
 		mem = m.Mmemory
 		panic("wasm2go: unreachable")
 	}
@@ -7469,7 +8542,7 @@ l14:
 	store32(mem, uint64(uint32(v0)), uint32(v2))
 	store32(mem, uint64(uint32(v0))+4, uint32(v3-v4))
 }
-func (m *Module) Mfn1150(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn1168(v0, v1, v2 int32) int32 {
 	var v3 int32
 	{
 		t0 := m.Mfn32(int32(20))
@@ -7484,11 +8557,11 @@ func (m *Module) Mfn1150(v0, v1, v2 int32) int32 {
 			store64(mem, uint64(uint32(v3)), uint64(t2))
 			return v3
 		}
-		m.Mfn154(int32(4), int32(20))
+		m.Mfn155(int32(4), int32(20))
 		panic("wasm2go: unreachable")
 	}
 }
-func (m *Module) Mfn1148(v0, v1 int32) int32 {
+func (m *Module) Mfn1166(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -7507,11 +8580,11 @@ func (m *Module) Mfn1148(v0, v1 int32) int32 {
 		t2 := int32(load32(mem, uint64(uint32(v1))+12))
 		t3 := int32(load32(mem, uint64(uint32(v1))+16))
 		t4 := int32(load32(mem, uint64(uint32(v1))+20))
-		m.Mfn1149(v2+int32(8), t2, t3, t4)
+		m.Mfn1167(v2+int32(8), t2, t3, t4)
 		mem = m.Mmemory
 		t5 := int32(load32(mem, uint64(uint32(v2))+8))
 		t6 := int32(load32(mem, uint64(uint32(v2))+12))
-		t7 := m.Mfn1150(v0, t5, t6)
+		t7 := m.Mfn1168(v0, t5, t6)
 		v1 = t7
 		m.Mfn10(v0, int32(20), int32(4))
 	}
@@ -7519,7 +8592,7 @@ l1:
 	m.Mg0 = v2 + int32(16)
 	return v1
 }
-func (m *Module) Mfn1151(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn1169(v0, v1, v2, v3 int32) {
 	var v4, v5, v6, v7, v8, v9 int32
 	v4 = v2 + int32(8)
 	mem := m.Mmemory
@@ -7549,7 +8622,7 @@ l2:
 		if uint32(v3) < uint32(v2) {
 			p3 = v3
 		}
-		t6 := m.Mfn3893(t4, t5, p3)
+		t6 := m.Mfn3925(t4, t5, p3)
 		mem = m.Mmemory
 		v9 = t6
 		p7 := v3 - v2
@@ -7578,7 +8651,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v7))
 	store32(mem, uint64(uint32(v0)), uint32(v8))
 }
-func (m *Module) Mfn1159(v0, v1, v2 int32) {
+func (m *Module) Mfn1177(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14, v15, v16, v17 int32
 	v3 = v1 + int32(92)
 	mem := m.Mmemory
@@ -7644,7 +8717,7 @@ l0:
 			if uint32(v9) < uint32(v15) {
 				p17 = t16
 			}
-			t18 := m.Mfn3893(t13, t14, p17)
+			t18 := m.Mfn3925(t13, t14, p17)
 			mem = m.Mmemory
 			v17 = t18
 			p19 := v9 - v15
@@ -7693,7 +8766,7 @@ l0:
 			if uint32(v7) < uint32(v15) {
 				p28 = t27
 			}
-			t29 := m.Mfn3893(t26, t24, p28)
+			t29 := m.Mfn3925(t26, t24, p28)
 			mem = m.Mmemory
 			v17 = t29
 			p30 := v7 - v15
@@ -7734,7 +8807,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v14))
 	store32(mem, uint64(uint32(v0)), uint32(v13))
 }
-func (m *Module) Mfn1186(v0, v1 int32) int64 {
+func (m *Module) Mfn1207(v0, v1 int32) int64 {
 	var v2 int32
 	var v3, v4 int64
 	var v5 int32
@@ -7814,7 +8887,7 @@ l4:
 	v2 = (int32(v4)*int32(-1814600227)+int32(int64(uint64(v4)>>32)))*int32(264118473) + int32(1133410083)
 	return int64(uint32(i32_rotl(v2, int32(15)) ^ v2))
 }
-func (m *Module) Mfn1187(v0, v1 int32) {
+func (m *Module) Mfn1208(v0, v1 int32) {
 	var v2, v3, v4 int32
 	var v5 int64
 	v2 = int32(128)
@@ -7845,12 +8918,12 @@ l0:
 	t7 := int32(load32(mem, uint64(uint32(v0))+12))
 	store32(mem, uint64(uint32(v0))+12, uint32(t7+int32(-1)))
 }
-func (m *Module) Mfn1188(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn1209(v0, v1, v2, v3 int32) {
 	var v4, v5 int64
 	var v6, v7, v8, v9 int32
 	var v10 int64
 	var v11 int32
-	t0 := m.Mfn1186(v2, v3)
+	t0 := m.Mfn1207(v2, v3)
 	v4 = t0
 	v5 = int64(uint64(v4)>>25) * int64(72340172838076673)
 	mem := m.Mmemory
@@ -7880,7 +8953,7 @@ func (m *Module) Mfn1188(v0, v1, v2, v3 int32) {
 						goto l1
 					}
 					t6 := int32(load32(mem, uint64(uint32(v11+int32(-20)))))
-					t7 := m.Mfn3893(v2, t6, v3)
+					t7 := m.Mfn3925(v2, t6, v3)
 					mem = m.Mmemory
 					if t7 == 0 {
 						goto l2
@@ -7902,7 +8975,7 @@ func (m *Module) Mfn1188(v0, v1, v2, v3 int32) {
 			goto l5
 		}
 	l2:
-		m.Mfn1187(v1, v11)
+		m.Mfn1208(v1, v11)
 		mem = m.Mmemory
 		t9 := int32(load32(mem, uint64(uint32(v11+int32(-24)))))
 		v1 = t9
@@ -7923,12 +8996,12 @@ l6:
 	t13 := int32(load32(mem, uint64(uint32(v11+int32(-20)))))
 	m.Mfn41(v1, t13, int32(1), int32(1))
 }
-func (m *Module) Mfn1189(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn1210(v0, v1, v2, v3 int32) {
 	var v4, v5 int64
 	var v6, v7, v8, v9 int32
 	var v10 int64
 	var v11, v12 int32
-	t0 := m.Mfn1182(v2, v3)
+	t0 := m.Mfn1203(v2, v3)
 	v4 = t0
 	v5 = int64(uint64(v4)>>25) * int64(72340172838076673)
 	mem := m.Mmemory
@@ -7960,7 +9033,7 @@ func (m *Module) Mfn1189(v0, v1, v2, v3 int32) {
 						goto l1
 					}
 					t7 := int32(load32(mem, uint64(uint32(v12+int32(-164)))))
-					t8 := m.Mfn3893(v2, t7, v3)
+					t8 := m.Mfn3925(v2, t7, v3)
 					mem = m.Mmemory
 					if t8 == 0 {
 						goto l2
@@ -8020,7 +9093,7 @@ l7:
 	memory_copy(mem, uint32(v0), uint32(v12+int32(-152)), uint32(152))
 	m.Mfn41(v1, v8, int32(1), int32(1))
 }
-func (m *Module) Mfn1190(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn1211(v0, v1, v2 int32) int32 {
 	var v3, v4 int64
 	var v5, v6, v7, v8 int32
 	var v9 int64
@@ -8028,7 +9101,7 @@ func (m *Module) Mfn1190(v0, v1, v2 int32) int32 {
 	{
 		t0 := int32(load32(mem, uint64(uint32(v0))+12))
 		if t0 != 0 {
-			t1 := m.Mfn1182(v1, v2)
+			t1 := m.Mfn1203(v1, v2)
 			mem = m.Mmemory
 			v3 = t1
 			v4 = int64(uint64(v3)>>25) * int64(72340172838076673)
@@ -8057,7 +9130,7 @@ func (m *Module) Mfn1190(v0, v1, v2 int32) int32 {
 							goto l2
 						}
 						t7 := int32(load32(mem, uint64(uint32(v0+int32(-164)))))
-						t8 := m.Mfn3893(v1, t7, v2)
+						t8 := m.Mfn3925(v1, t7, v2)
 						mem = m.Mmemory
 						if t8 == 0 {
 							goto l3
@@ -8089,7 +9162,7 @@ func (m *Module) Mfn1190(v0, v1, v2 int32) int32 {
 		return int32(0)
 	}
 }
-func (m *Module) Mfn1191(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn1212(v0, v1, v2 int32) int32 {
 	var v3, v4 int64
 	var v5, v6, v7, v8 int32
 	var v9 int64
@@ -8097,7 +9170,7 @@ func (m *Module) Mfn1191(v0, v1, v2 int32) int32 {
 	{
 		t0 := int32(load32(mem, uint64(uint32(v0))+12))
 		if t0 != 0 {
-			t1 := m.Mfn1182(v1, v2)
+			t1 := m.Mfn1203(v1, v2)
 			mem = m.Mmemory
 			v3 = t1
 			v4 = int64(uint64(v3)>>25) * int64(72340172838076673)
@@ -8126,7 +9199,7 @@ func (m *Module) Mfn1191(v0, v1, v2 int32) int32 {
 							goto l2
 						}
 						t7 := int32(load32(mem, uint64(uint32(v0+int32(-68)))))
-						t8 := m.Mfn3893(v1, t7, v2)
+						t8 := m.Mfn3925(v1, t7, v2)
 						mem = m.Mmemory
 						if t8 == 0 {
 							goto l3
@@ -8158,7 +9231,7 @@ func (m *Module) Mfn1191(v0, v1, v2 int32) int32 {
 		return int32(0)
 	}
 }
-func (m *Module) Mfn1192(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn1213(v0, v1, v2 int32) int32 {
 	var v3, v4 int64
 	var v5, v6, v7, v8 int32
 	var v9 int64
@@ -8166,7 +9239,7 @@ func (m *Module) Mfn1192(v0, v1, v2 int32) int32 {
 	{
 		t0 := int32(load32(mem, uint64(uint32(v0))+12))
 		if t0 != 0 {
-			t1 := m.Mfn1186(v1, v2)
+			t1 := m.Mfn1207(v1, v2)
 			mem = m.Mmemory
 			v3 = t1
 			v4 = int64(uint64(v3)>>25) * int64(72340172838076673)
@@ -8195,7 +9268,7 @@ func (m *Module) Mfn1192(v0, v1, v2 int32) int32 {
 							goto l2
 						}
 						t7 := int32(load32(mem, uint64(uint32(v0+int32(-36)))))
-						t8 := m.Mfn3893(v1, t7, v2)
+						t8 := m.Mfn3925(v1, t7, v2)
 						mem = m.Mmemory
 						if t8 == 0 {
 							goto l3
@@ -8227,7 +9300,7 @@ func (m *Module) Mfn1192(v0, v1, v2 int32) int32 {
 		return int32(0)
 	}
 }
-func (m *Module) Mfn1193(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn1214(v0, v1, v2 int32) int32 {
 	var v3, v4 int64
 	var v5, v6, v7 int32
 	var v8 int64
@@ -8238,7 +9311,7 @@ func (m *Module) Mfn1193(v0, v1, v2 int32) int32 {
 		if t0 == 0 {
 			goto l0
 		}
-		t1 := m.Mfn1182(v1, v2)
+		t1 := m.Mfn1203(v1, v2)
 		mem = m.Mmemory
 		v3 = t1
 		v4 = int64(uint64(v3)>>25) * int64(72340172838076673)
@@ -8267,7 +9340,7 @@ func (m *Module) Mfn1193(v0, v1, v2 int32) int32 {
 						goto l2
 					}
 					t7 := int32(load32(mem, uint64(uint32(v9+int32(-8)))))
-					t8 := m.Mfn3893(v1, t7, v2)
+					t8 := m.Mfn3925(v1, t7, v2)
 					mem = m.Mmemory
 					if t8 != 0 {
 						goto l2
@@ -8293,7 +9366,7 @@ func (m *Module) Mfn1193(v0, v1, v2 int32) int32 {
 l0:
 	return int32(0)
 }
-func (m *Module) Mfn1195(v0, v1 int32) int32 {
+func (m *Module) Mfn1216(v0, v1 int32) int32 {
 	var v2, v3 int64
 	var v4, v5, v6, v7, v8 int32
 	var v9 int64
@@ -8302,7 +9375,7 @@ func (m *Module) Mfn1195(v0, v1 int32) int32 {
 	{
 		t0 := int32(load32(mem, uint64(uint32(v0))+12))
 		if t0 != 0 {
-			t1 := m.Mfn966(v1)
+			t1 := m.Mfn977(v1)
 			mem = m.Mmemory
 			v2 = t1
 			v3 = int64(uint64(v2)>>25) * int64(72340172838076673)
@@ -8371,7 +9444,7 @@ func (m *Module) Mfn1195(v0, v1 int32) int32 {
 		return int32(0)
 	}
 }
-func (m *Module) Mfn1243(v0, v1 int32) int32 {
+func (m *Module) Mfn1264(v0, v1 int32) int32 {
 	var v2 int32
 	v2 = int32(0)
 	mem := m.Mmemory
@@ -8398,7 +9471,7 @@ func (m *Module) Mfn1243(v0, v1 int32) int32 {
 l0:
 	return v2
 }
-func (m *Module) Mfn1244(v0, v1 int32) int32 {
+func (m *Module) Mfn1265(v0, v1 int32) int32 {
 	var v2 int32
 	v2 = int32(0)
 	mem := m.Mmemory
@@ -8426,7 +9499,7 @@ func (m *Module) Mfn1244(v0, v1 int32) int32 {
 l0:
 	return v2
 }
-func (m *Module) Mfn1250(v0, v1 int32) {
+func (m *Module) Mfn1271(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(64)
@@ -8481,7 +9554,7 @@ func (m *Module) Mfn1250(v0, v1 int32) {
 					}
 					t11 := int32(load32(mem, uint64(uint32(v6+int32(4)))))
 					t12 := int32(load32(mem, uint64(uint32(t11))+12))
-					m.Mt0[uint(t12)].(func(int32, int32, int32, int32))(v11, v2+int32(40), v2, int32(572380))
+					m.Mt0[uint(t12)].(func(int32, int32, int32, int32))(v11, v2+int32(40), v2, int32(572884))
 					mem = m.Mmemory
 				}
 			l2:
@@ -8518,7 +9591,7 @@ func (m *Module) Mfn1250(v0, v1 int32) {
 			}
 			t19 := int32(load32(mem, uint64(uint32(v6+int32(8)))))
 			t20 := int32(load32(mem, uint64(uint32(t19))+12))
-			m.Mt0[uint(t20)].(func(int32, int32, int32, int32))(v11, v4, v2, int32(572380))
+			m.Mt0[uint(t20)].(func(int32, int32, int32, int32))(v11, v4, v2, int32(572884))
 			mem = m.Mmemory
 		}
 	l4:
@@ -8545,14 +9618,14 @@ l1:
 	m.Mt0[uint(v6)].(func(int32, int32, int32))(v5, v2+int32(24), v2+int32(40))
 	m.Mg0 = v2 + int32(64)
 }
-func (m *Module) Mfn1252(v0, v1 int32) int64 {
+func (m *Module) Mfn1273(v0, v1 int32) int64 {
 	t0 := int64(load64(m.Mmemory, uint64(uint32(v1))))
 	return t0
 }
-func (m *Module) Mfn1255(v0, v1 int32) {
+func (m *Module) Mfn1276(v0, v1 int32) {
 	store32(m.Mmemory, uint64(uint32(v0)), uint32(2))
 }
-func (m *Module) Mfn1256(v0, v1, v2 int32) {
+func (m *Module) Mfn1277(v0, v1, v2 int32) {
 	mem := m.Mmemory
 	store32(mem, uint64(uint32(v0))+4, uint32(v1))
 	t0 := int64(load64(mem, uint64(uint32(v2))))
@@ -8564,7 +9637,7 @@ func (m *Module) Mfn1256(v0, v1, v2 int32) {
 	}
 	store32(mem, uint64(uint32(t2)), uint32(p3))
 }
-func (m *Module) Mfn1257(v0 int32) {
+func (m *Module) Mfn1278(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
@@ -8574,12 +9647,12 @@ func (m *Module) Mfn1257(v0 int32) {
 	t2 := int32(load32(mem, uint64(uint32(v0))+16))
 	v1 = t2
 	t3 := int32(load32(mem, uint64(uint32(v0))+20))
-	m.Mfn223(v1, t3)
+	m.Mfn224(v1, t3)
 	mem = m.Mmemory
 	t4 := int32(load32(mem, uint64(uint32(v0))+12))
 	m.Mfn41(t4, v1, int32(4), int32(20))
 }
-func (m *Module) Mfn1265(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn1286(v0, v1, v2, v3 int32) {
 	var v4, v5, v6 int32
 	mem := m.Mmemory
 	{
@@ -8589,7 +9662,7 @@ func (m *Module) Mfn1265(v0, v1, v2, v3 int32) {
 		t2 := v4
 		v5 = t1
 		if uint32(t2) >= uint32(v5) {
-			m.Mfn182(v4, v5, int32(481492))
+			m.Mfn183(v4, v5, int32(482404))
 			panic("wasm2go: unreachable")
 		}
 		t3 := int32(load32(mem, uint64(uint32(v1))))
@@ -8614,7 +9687,7 @@ func (m *Module) Mfn1265(v0, v1, v2, v3 int32) {
 							if uint32(v3) <= uint32(t12) {
 								goto l9
 							}
-							m.Mfn161(v0, int32(0), v3, int32(1), int32(1))
+							m.Mfn162(v0, int32(0), v3, int32(1), int32(1))
 							mem = m.Mmemory
 							t13 := int32(load32(mem, uint64(uint32(v0))+8))
 							v1 = t13
@@ -8676,7 +9749,7 @@ func (m *Module) Mfn1265(v0, v1, v2, v3 int32) {
 				if v5 != t10 {
 					goto l8
 				}
-				m.Mfn1266(v0 + int32(12))
+				m.Mfn1287(v0 + int32(12))
 				mem = m.Mmemory
 			}
 		l8:
@@ -8692,7 +9765,7 @@ func (m *Module) Mfn1265(v0, v1, v2, v3 int32) {
 		}
 	}
 }
-func (m *Module) Mfn1260(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn1281(v0, v1, v2, v3 int32) {
 	var v4 int32
 	t0 := m.Mg0
 	v4 = t0 - int32(32)
@@ -8702,38 +9775,38 @@ func (m *Module) Mfn1260(v0, v1, v2, v3 int32) {
 	store32(mem, uint64(uint32(v4))+4, uint32(v2))
 	store32(mem, uint64(uint32(v4))+28, uint32(13))
 	store32(mem, uint64(uint32(v4))+24, uint32(v4+int32(4)))
-	m.Mfn165(v4+int32(12), int32(136584), v4+int32(24))
+	m.Mfn166(v4+int32(12), int32(136584), v4+int32(24))
 	mem = m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v4))+16))
 	t2 := v0
 	t3 := v1
 	v3 = t1
 	t4 := int32(load32(mem, uint64(uint32(v4))+20))
-	m.Mfn1265(t2, t3, v3, t4)
+	m.Mfn1286(t2, t3, v3, t4)
 	mem = m.Mmemory
 	t5 := int32(load32(mem, uint64(uint32(v4))+12))
 	m.Mfn41(t5, v3, int32(1), int32(1))
 	m.Mg0 = v4 + int32(32)
 }
-func (m *Module) Mfn1259(v0, v1 int32, v2 int64) {
+func (m *Module) Mfn1280(v0, v1 int32, v2 int64) {
 	var v3 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(16)
 	m.Mg0 = v3
 	store64(m.Mmemory, uint64(uint32(v3))+8, uint64(v2))
-	m.Mfn1260(v0, v1, v3+int32(8), int32(569644))
+	m.Mfn1281(v0, v1, v3+int32(8), int32(570144))
 	m.Mg0 = v3 + int32(16)
 }
-func (m *Module) Mfn1261(v0, v1 int32, v2 int64) {
+func (m *Module) Mfn1282(v0, v1 int32, v2 int64) {
 	var v3 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(16)
 	m.Mg0 = v3
 	store64(m.Mmemory, uint64(uint32(v3))+8, uint64(v2))
-	m.Mfn1260(v0, v1, v3+int32(8), int32(569396))
+	m.Mfn1281(v0, v1, v3+int32(8), int32(569896))
 	m.Mg0 = v3 + int32(16)
 }
-func (m *Module) Mfn1262(v0, v1 int32, v2, v3 int64) {
+func (m *Module) Mfn1283(v0, v1 int32, v2, v3 int64) {
 	var v4 int32
 	t0 := m.Mg0
 	v4 = t0 - int32(16)
@@ -8741,10 +9814,10 @@ func (m *Module) Mfn1262(v0, v1 int32, v2, v3 int64) {
 	mem := m.Mmemory
 	store64(mem, uint64(uint32(v4))+8, uint64(v3))
 	store64(mem, uint64(uint32(v4)), uint64(v2))
-	m.Mfn1260(v0, v1, v4, int32(574276))
+	m.Mfn1281(v0, v1, v4, int32(574788))
 	m.Mg0 = v4 + int32(16)
 }
-func (m *Module) Mfn1263(v0, v1 int32, v2, v3 int64) {
+func (m *Module) Mfn1284(v0, v1 int32, v2, v3 int64) {
 	var v4 int32
 	t0 := m.Mg0
 	v4 = t0 - int32(16)
@@ -8752,19 +9825,19 @@ func (m *Module) Mfn1263(v0, v1 int32, v2, v3 int64) {
 	mem := m.Mmemory
 	store64(mem, uint64(uint32(v4))+8, uint64(v3))
 	store64(mem, uint64(uint32(v4)), uint64(v2))
-	m.Mfn1260(v0, v1, v4, int32(574292))
+	m.Mfn1281(v0, v1, v4, int32(574804))
 	m.Mg0 = v4 + int32(16)
 }
-func (m *Module) Mfn1264(v0, v1, v2 int32) {
+func (m *Module) Mfn1285(v0, v1, v2 int32) {
 	var v3 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(16)
 	m.Mg0 = v3
 	m.Mmemory[uint64(uint32(v3))+15] = byte(v2)
-	m.Mfn1260(v0, v1, v3+int32(15), int32(569612))
+	m.Mfn1281(v0, v1, v3+int32(15), int32(570112))
 	m.Mg0 = v3 + int32(16)
 }
-func (m *Module) Mfn1267(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn1288(v0, v1, v2, v3 int32) {
 	var v4 int32
 	t0 := m.Mg0
 	v4 = t0 - int32(16)
@@ -8772,10 +9845,10 @@ func (m *Module) Mfn1267(v0, v1, v2, v3 int32) {
 	mem := m.Mmemory
 	store32(mem, uint64(uint32(v4))+12, uint32(v3))
 	store32(mem, uint64(uint32(v4))+8, uint32(v2))
-	m.Mfn1260(v0, v1, v4+int32(8), int32(574308))
+	m.Mfn1281(v0, v1, v4+int32(8), int32(574820))
 	m.Mg0 = v4 + int32(16)
 }
-func (m *Module) Mfn1268(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn1289(v0, v1, v2, v3 int32) {
 	var v4 int32
 	t0 := m.Mg0
 	v4 = t0 - int32(16)
@@ -8783,14 +9856,14 @@ func (m *Module) Mfn1268(v0, v1, v2, v3 int32) {
 	mem := m.Mmemory
 	store32(mem, uint64(uint32(v4))+12, uint32(v3))
 	store32(mem, uint64(uint32(v4))+8, uint32(v2))
-	m.Mfn1260(v0, v1, v4+int32(8), int32(574324))
+	m.Mfn1281(v0, v1, v4+int32(8), int32(574836))
 	m.Mg0 = v4 + int32(16)
 }
-func (m *Module) Mfn1269(v0, v1 int32) int32 {
-	t0 := m.Mfn603(v0, v1)
+func (m *Module) Mfn1290(v0, v1 int32) int32 {
+	t0 := m.Mfn616(v0, v1)
 	return t0
 }
-func (m *Module) Mfn1270(v0, v1 int32) int32 {
+func (m *Module) Mfn1291(v0, v1 int32) int32 {
 	var v2, v3 int32
 	var v4, v5 int64
 	t0 := m.Mg0
@@ -8813,7 +9886,7 @@ func (m *Module) Mfn1270(v0, v1 int32) int32 {
 					v0 = int32(33)
 				l3:
 					{
-						t5 := int32(mem[uint64(uint32(int32(v5)&int32(15)))+172756])
+						t5 := int32(mem[uint64(uint32(int32(v5)&int32(15)))+172980])
 						mem[uint64(uint32(v2+v0+int32(-2)))] = byte(t5)
 						v0 = v0 + int32(-1)
 						v5 = int64(uint64(v5)>>4) | v4<<60
@@ -8823,25 +9896,25 @@ func (m *Module) Mfn1270(v0, v1 int32) int32 {
 							goto l3
 						}
 					}
-					t7 := m.Mfn517(v1, int32(1), int32(172680), int32(2), v2+v0+int32(-1), int32(33)-v0)
+					t7 := m.Mfn530(v1, int32(1), int32(172904), int32(2), v2+v0+int32(-1), int32(33)-v0)
 					v0 = t7
 					goto l2
 				}
-				t2 := m.Mfn570(v0, v1)
+				t2 := m.Mfn583(v0, v1)
 				mem = m.Mmemory
 				v0 = t2
 				goto l2
 			}
 		}
 	l0:
-		t8 := m.Mfn561(v0, v1)
+		t8 := m.Mfn574(v0, v1)
 		v0 = t8
 	}
 l2:
 	m.Mg0 = v2 + int32(32)
 	return v0
 }
-func (m *Module) Mfn1271(v0, v1 int32) int32 {
+func (m *Module) Mfn1292(v0, v1 int32) int32 {
 	var v2, v3 int32
 	var v4, v5 int64
 	t0 := m.Mg0
@@ -8860,7 +9933,7 @@ func (m *Module) Mfn1271(v0, v1 int32) int32 {
 				v0 = int32(33)
 			l3:
 				{
-					t18 := int32(mem[uint64(uint32(int32(v5)&int32(15)))+576480])
+					t18 := int32(mem[uint64(uint32(int32(v5)&int32(15)))+576992])
 					mem[uint64(uint32(v2+int32(9)+v0+int32(-2)))] = byte(t18)
 					v0 = v0 + int32(-1)
 					v5 = int64(uint64(v5)>>4) | v4<<60
@@ -8870,7 +9943,7 @@ func (m *Module) Mfn1271(v0, v1 int32) int32 {
 						goto l3
 					}
 				}
-				t20 := m.Mfn517(v1, int32(1), int32(172680), int32(2), v2+int32(9)+v0+int32(-1), int32(33)-v0)
+				t20 := m.Mfn530(v1, int32(1), int32(172904), int32(2), v2+int32(9)+v0+int32(-1), int32(33)-v0)
 				mem = m.Mmemory
 				v0 = t20
 				goto l2
@@ -8908,10 +9981,10 @@ func (m *Module) Mfn1271(v0, v1 int32) int32 {
 			if v0 != 0 {
 				p13 = int64(0) - (t11 + int64(uint32(p12)))
 			}
-			t14 := m.Mfn525(p10, p13, v2+int32(9))
+			t14 := m.Mfn538(p10, p13, v2+int32(9))
 			mem = m.Mmemory
 			v0 = t14
-			t15 := m.Mfn517(t4, p5, int32(1), int32(0), t6+v0, int32(39)-v0)
+			t15 := m.Mfn530(t4, p5, int32(1), int32(0), t6+v0, int32(39)-v0)
 			mem = m.Mmemory
 			v0 = t15
 			goto l2
@@ -8920,7 +9993,7 @@ func (m *Module) Mfn1271(v0, v1 int32) int32 {
 		v0 = int32(33)
 	l4:
 		{
-			t21 := int32(mem[uint64(uint32(int32(v5)&int32(15)))+172756])
+			t21 := int32(mem[uint64(uint32(int32(v5)&int32(15)))+172980])
 			mem[uint64(uint32(v2+int32(9)+v0+int32(-2)))] = byte(t21)
 			v0 = v0 + int32(-1)
 			v5 = int64(uint64(v5)>>4) | v4<<60
@@ -8930,67 +10003,67 @@ func (m *Module) Mfn1271(v0, v1 int32) int32 {
 				goto l4
 			}
 		}
-		t23 := m.Mfn517(v1, int32(1), int32(172680), int32(2), v2+int32(9)+v0+int32(-1), int32(33)-v0)
+		t23 := m.Mfn530(v1, int32(1), int32(172904), int32(2), v2+int32(9)+v0+int32(-1), int32(33)-v0)
 		v0 = t23
 	}
 l2:
 	m.Mg0 = v2 + int32(48)
 	return v0
 }
-func (m *Module) Mfn1272(v0, v1 int32) int32 {
+func (m *Module) Mfn1293(v0, v1 int32) int32 {
 	var v2 int32
 	{
 		t0 := int32(load32(m.Mmemory, uint64(uint32(v1))+8))
 		v2 = t0
 		if v2&int32(0x2000000) != 0 {
 			t4 := int64(load64(m.Mmemory, uint64(uint32(v0))))
-			t5 := m.Mfn595(t4, v1)
+			t5 := m.Mfn608(t4, v1)
 			return t5
 		}
 		{
 			if v2&int32(0x4000000) != 0 {
 				t2 := int64(load64(m.Mmemory, uint64(uint32(v0))))
-				t3 := m.Mfn597(t2, v1)
+				t3 := m.Mfn610(t2, v1)
 				return t3
 			}
-			t1 := m.Mfn164(v0, v1)
+			t1 := m.Mfn165(v0, v1)
 			return t1
 		}
 	}
 }
-func (m *Module) Mfn1273(v0, v1 int32) int32 {
+func (m *Module) Mfn1294(v0, v1 int32) int32 {
 	var v2 int32
 	{
 		t0 := int32(load32(m.Mmemory, uint64(uint32(v1))+8))
 		v2 = t0
 		if v2&int32(0x2000000) != 0 {
 			t4 := int64(load64(m.Mmemory, uint64(uint32(v0))))
-			t5 := m.Mfn596(t4, v1)
+			t5 := m.Mfn609(t4, v1)
 			return t5
 		}
 		{
 			if v2&int32(0x4000000) != 0 {
 				t2 := int64(load64(m.Mmemory, uint64(uint32(v0))))
-				t3 := m.Mfn598(t2, v1)
+				t3 := m.Mfn611(t2, v1)
 				return t3
 			}
-			t1 := m.Mfn576(v0, v1)
+			t1 := m.Mfn589(v0, v1)
 			return t1
 		}
 	}
 }
-func (m *Module) Mfn1274(v0 int32) {
+func (m *Module) Mfn1295(v0 int32) {
 	var v1, v2 int32
 	mem := m.Mmemory
 	{
-		t0 := int32(load32(mem, uint64(uint32(i32(0)))+721868))
+		t0 := int32(load32(mem, uint64(uint32(i32(0)))+722364))
 		if t0 != 0 {
-			m.Mfn203(int32(302832))
+			m.Mfn204(int32(303088))
 			panic("wasm2go: unreachable")
 		}
-		store32(mem, uint64(uint32(i32(0)))+721868, uint32(i32(-1)))
+		store32(mem, uint64(uint32(i32(0)))+722364, uint32(i32(-1)))
 		{
-			t1 := int32(load32(mem, uint64(uint32(i32(0)))+721872))
+			t1 := int32(load32(mem, uint64(uint32(i32(0)))+722368))
 			v1 = t1
 			if v1 == 0 {
 				goto l1
@@ -9002,18 +10075,18 @@ func (m *Module) Mfn1274(v0 int32) {
 			if v2 != int32(1) {
 				goto l1
 			}
-			t4 := int32(load32(mem, uint64(uint32(i32(0)))+721872))
-			m.Mfn677(t4)
+			t4 := int32(load32(mem, uint64(uint32(i32(0)))+722368))
+			m.Mfn689(t4)
 			mem = m.Mmemory
 		}
 	l1:
-		store32(mem, uint64(uint32(i32(0)))+721872, uint32(v0))
-		t5 := int32(load32(mem, uint64(uint32(i32(0)))+721868))
-		store32(mem, uint64(uint32(i32(0)))+721868, uint32(t5+int32(1)))
+		store32(mem, uint64(uint32(i32(0)))+722368, uint32(v0))
+		t5 := int32(load32(mem, uint64(uint32(i32(0)))+722364))
+		store32(mem, uint64(uint32(i32(0)))+722364, uint32(t5+int32(1)))
 		return
 	}
 }
-func (m *Module) Mfn1318(v0 int32, v1 int64, v2 int32) int32 {
+func (m *Module) Mfn1340(v0 int32, v1 int64, v2 int32) int32 {
 	var v3, v4, v5, v6 int32
 	var v7, v8 int64
 	mem := m.Mmemory
@@ -9141,14 +10214,14 @@ func (m *Module) Mfn1318(v0 int32, v1 int64, v2 int32) int32 {
 			}
 		}
 	l3:
-		t25 := m.Mfn659(v0, v4, v1, v2)
+		t25 := m.Mfn671(v0, v4, v1, v2)
 		return t25
 	}
 l5:
-	t26 := m.Mfn659(v6, v3-v4, v1, v2)
+	t26 := m.Mfn671(v6, v3-v4, v1, v2)
 	return t26 + v4
 }
-func (m *Module) Mfn1329(v0, v1 int32) int32 {
+func (m *Module) Mfn1351(v0, v1 int32) int32 {
 	var v2 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
@@ -9158,23 +10231,23 @@ func (m *Module) Mfn1329(v0, v1 int32) int32 {
 		v2 = t1
 		if v2&int32(0x2000000) != 0 {
 			t5 := int64(load64(mem, uint64(uint32(v0))))
-			t6 := m.Mfn595(t5, v1)
+			t6 := m.Mfn608(t5, v1)
 			return t6
 		}
 		{
 			if v2&int32(0x4000000) != 0 {
 				t3 := int64(load64(mem, uint64(uint32(v0))))
-				t4 := m.Mfn597(t3, v1)
+				t4 := m.Mfn610(t3, v1)
 				mem = m.Mmemory
 				return t4
 			}
-			t2 := m.Mfn164(v0, v1)
+			t2 := m.Mfn165(v0, v1)
 			mem = m.Mmemory
 			return t2
 		}
 	}
 }
-func (m *Module) Mfn1334(v0, v1 int32) int32 {
+func (m *Module) Mfn1356(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10 int32
 	var v11 int64
 	var v12, v13, v14 int32
@@ -9190,7 +10263,7 @@ func (m *Module) Mfn1334(v0, v1 int32) int32 {
 		v3 = t1
 		v4 = v3 + int32(1)
 		if v4 == 0 {
-			m.Mfn192(int32(574340), int32(57), int32(574368))
+			m.Mfn193(int32(574852), int32(57), int32(574880))
 			panic("wasm2go: unreachable")
 		}
 		{
@@ -9222,7 +10295,7 @@ func (m *Module) Mfn1334(v0, v1 int32) int32 {
 							goto l2
 						}
 						if uint32(v4) > uint32(0x1fffffff) {
-							m.Mfn192(int32(574340), int32(57), int32(574368))
+							m.Mfn193(int32(574852), int32(57), int32(574880))
 							panic("wasm2go: unreachable")
 						}
 						t8 := int32(uint32(v4<<3) / uint32(7))
@@ -9237,7 +10310,7 @@ func (m *Module) Mfn1334(v0, v1 int32) int32 {
 					v4 = p9
 				}
 			l4:
-				m.Mfn978(v2+int32(32), int32(24), v4)
+				m.Mfn989(v2+int32(32), int32(24), v4)
 				mem = m.Mmemory
 				t10 := int32(load32(mem, uint64(uint32(v2))+36))
 				v5 = t10
@@ -9301,7 +10374,7 @@ func (m *Module) Mfn1334(v0, v1 int32) int32 {
 							v14 = t19 + (int32(0)-v13)*int32(24)
 							t20 := int32(load32(mem, uint64(uint32(v14+int32(-20)))))
 							t21 := int32(load32(mem, uint64(uint32(v14+int32(-16)))))
-							t22 := m.Mfn1186(t20, t21)
+							t22 := m.Mfn1207(t20, t21)
 							mem = m.Mmemory
 							v15 = t22
 							v14 = t18 & int32(v15)
@@ -9376,7 +10449,7 @@ func (m *Module) Mfn1334(v0, v1 int32) int32 {
 						goto l14
 					}
 				}
-				m.Mfn979(v2 + int32(4))
+				m.Mfn990(v2 + int32(4))
 				mem = m.Mmemory
 				goto l15
 			}
@@ -9444,7 +10517,7 @@ func (m *Module) Mfn1334(v0, v1 int32) int32 {
 							v14 = v8 + v10
 							t46 := int32(load32(mem, uint64(uint32(v14+int32(-20)))))
 							t47 := int32(load32(mem, uint64(uint32(v14+int32(-16)))))
-							t48 := m.Mfn1186(t46, t47)
+							t48 := m.Mfn1207(t46, t47)
 							mem = m.Mmemory
 							v16 = t48
 							v14 = t45 & int32(v16)
@@ -9570,7 +10643,7 @@ func (m *Module) Mfn1334(v0, v1 int32) int32 {
 		return v5
 	}
 }
-func (m *Module) Mfn1335(v0, v1 int32) int32 {
+func (m *Module) Mfn1357(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10 int32
 	var v11 int64
 	var v12, v13, v14 int32
@@ -9586,7 +10659,7 @@ func (m *Module) Mfn1335(v0, v1 int32) int32 {
 		v3 = t1
 		v4 = v3 + int32(1)
 		if v4 == 0 {
-			m.Mfn192(int32(574340), int32(57), int32(574368))
+			m.Mfn193(int32(574852), int32(57), int32(574880))
 			panic("wasm2go: unreachable")
 		}
 		{
@@ -9618,7 +10691,7 @@ func (m *Module) Mfn1335(v0, v1 int32) int32 {
 							goto l2
 						}
 						if uint32(v4) > uint32(0x1fffffff) {
-							m.Mfn192(int32(574340), int32(57), int32(574368))
+							m.Mfn193(int32(574852), int32(57), int32(574880))
 							panic("wasm2go: unreachable")
 						}
 						t8 := int32(uint32(v4<<3) / uint32(7))
@@ -9633,7 +10706,7 @@ func (m *Module) Mfn1335(v0, v1 int32) int32 {
 					v4 = p9
 				}
 			l4:
-				m.Mfn978(v2+int32(32), int32(168), v4)
+				m.Mfn989(v2+int32(32), int32(168), v4)
 				mem = m.Mmemory
 				t10 := int32(load32(mem, uint64(uint32(v2))+36))
 				v5 = t10
@@ -9697,7 +10770,7 @@ func (m *Module) Mfn1335(v0, v1 int32) int32 {
 							v14 = t19 + (int32(0)-v13)*int32(168)
 							t20 := int32(load32(mem, uint64(uint32(v14+int32(-164)))))
 							t21 := int32(load32(mem, uint64(uint32(v14+int32(-160)))))
-							t22 := m.Mfn1186(t20, t21)
+							t22 := m.Mfn1207(t20, t21)
 							mem = m.Mmemory
 							v15 = t22
 							v14 = t18 & int32(v15)
@@ -9764,7 +10837,7 @@ func (m *Module) Mfn1335(v0, v1 int32) int32 {
 						goto l14
 					}
 				}
-				m.Mfn979(v2 + int32(4))
+				m.Mfn990(v2 + int32(4))
 				mem = m.Mmemory
 				goto l15
 			}
@@ -9832,7 +10905,7 @@ func (m *Module) Mfn1335(v0, v1 int32) int32 {
 							v14 = v8 + v12
 							t42 := int32(load32(mem, uint64(uint32(v14+int32(-164)))))
 							t43 := int32(load32(mem, uint64(uint32(v14+int32(-160)))))
-							t44 := m.Mfn1186(t42, t43)
+							t44 := m.Mfn1207(t42, t43)
 							mem = m.Mmemory
 							v16 = t44
 							v14 = t41 & int32(v16)
@@ -9952,7 +11025,7 @@ func (m *Module) Mfn1335(v0, v1 int32) int32 {
 		return v5
 	}
 }
-func (m *Module) Mfn1336(v0, v1 int32) int32 {
+func (m *Module) Mfn1358(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	var v12 int64
 	var v13, v14 int32
@@ -9968,7 +11041,7 @@ func (m *Module) Mfn1336(v0, v1 int32) int32 {
 		v3 = t1
 		v4 = v3 + int32(1)
 		if v4 == 0 {
-			m.Mfn192(int32(574340), int32(57), int32(574368))
+			m.Mfn193(int32(574852), int32(57), int32(574880))
 			panic("wasm2go: unreachable")
 		}
 		{
@@ -10000,7 +11073,7 @@ func (m *Module) Mfn1336(v0, v1 int32) int32 {
 							goto l2
 						}
 						if uint32(v4) > uint32(0x1fffffff) {
-							m.Mfn192(int32(574340), int32(57), int32(574368))
+							m.Mfn193(int32(574852), int32(57), int32(574880))
 							panic("wasm2go: unreachable")
 						}
 						t8 := int32(uint32(v4<<3) / uint32(7))
@@ -10015,7 +11088,7 @@ func (m *Module) Mfn1336(v0, v1 int32) int32 {
 					v4 = p9
 				}
 			l4:
-				m.Mfn978(v2+int32(32), int32(32), v4)
+				m.Mfn989(v2+int32(32), int32(32), v4)
 				mem = m.Mmemory
 				t10 := int32(load32(mem, uint64(uint32(v2))+36))
 				v9 = t10
@@ -10079,7 +11152,7 @@ func (m *Module) Mfn1336(v0, v1 int32) int32 {
 							v14 = t19 - v5<<5
 							t20 := int32(load32(mem, uint64(uint32(v14+int32(-28)))))
 							t21 := int32(load32(mem, uint64(uint32(v14+int32(-24)))))
-							t22 := m.Mfn1186(t20, t21)
+							t22 := m.Mfn1207(t20, t21)
 							mem = m.Mmemory
 							v15 = t22
 							v14 = t18 & int32(v15)
@@ -10156,7 +11229,7 @@ func (m *Module) Mfn1336(v0, v1 int32) int32 {
 						goto l14
 					}
 				}
-				m.Mfn979(v2 + int32(4))
+				m.Mfn990(v2 + int32(4))
 				mem = m.Mmemory
 				goto l15
 			}
@@ -10224,7 +11297,7 @@ func (m *Module) Mfn1336(v0, v1 int32) int32 {
 							v14 = v8 + v11
 							t47 := int32(load32(mem, uint64(uint32(v14+int32(-28)))))
 							t48 := int32(load32(mem, uint64(uint32(v14+int32(-24)))))
-							t49 := m.Mfn1186(t47, t48)
+							t49 := m.Mfn1207(t47, t48)
 							mem = m.Mmemory
 							v16 = t49
 							v14 = t46 & int32(v16)
@@ -10352,7 +11425,7 @@ func (m *Module) Mfn1336(v0, v1 int32) int32 {
 		return v9
 	}
 }
-func (m *Module) Mfn1337(v0, v1 int32) int32 {
+func (m *Module) Mfn1359(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10 int32
 	var v11 int64
 	var v12, v13, v14 int32
@@ -10368,7 +11441,7 @@ func (m *Module) Mfn1337(v0, v1 int32) int32 {
 		v3 = t1
 		v4 = v3 + int32(1)
 		if v4 == 0 {
-			m.Mfn192(int32(574340), int32(57), int32(574368))
+			m.Mfn193(int32(574852), int32(57), int32(574880))
 			panic("wasm2go: unreachable")
 		}
 		{
@@ -10400,7 +11473,7 @@ func (m *Module) Mfn1337(v0, v1 int32) int32 {
 							goto l2
 						}
 						if uint32(v4) > uint32(0x1fffffff) {
-							m.Mfn192(int32(574340), int32(57), int32(574368))
+							m.Mfn193(int32(574852), int32(57), int32(574880))
 							panic("wasm2go: unreachable")
 						}
 						t8 := int32(uint32(v4<<3) / uint32(7))
@@ -10415,7 +11488,7 @@ func (m *Module) Mfn1337(v0, v1 int32) int32 {
 					v4 = p9
 				}
 			l4:
-				m.Mfn978(v2+int32(32), int32(72), v4)
+				m.Mfn989(v2+int32(32), int32(72), v4)
 				mem = m.Mmemory
 				t10 := int32(load32(mem, uint64(uint32(v2))+36))
 				v5 = t10
@@ -10479,7 +11552,7 @@ func (m *Module) Mfn1337(v0, v1 int32) int32 {
 							v14 = t19 + (int32(0)-v13)*int32(72)
 							t20 := int32(load32(mem, uint64(uint32(v14+int32(-68)))))
 							t21 := int32(load32(mem, uint64(uint32(v14+int32(-64)))))
-							t22 := m.Mfn1186(t20, t21)
+							t22 := m.Mfn1207(t20, t21)
 							mem = m.Mmemory
 							v15 = t22
 							v14 = t18 & int32(v15)
@@ -10546,7 +11619,7 @@ func (m *Module) Mfn1337(v0, v1 int32) int32 {
 						goto l14
 					}
 				}
-				m.Mfn979(v2 + int32(4))
+				m.Mfn990(v2 + int32(4))
 				mem = m.Mmemory
 				goto l15
 			}
@@ -10614,7 +11687,7 @@ func (m *Module) Mfn1337(v0, v1 int32) int32 {
 							v14 = v8 + v12
 							t42 := int32(load32(mem, uint64(uint32(v14+int32(-68)))))
 							t43 := int32(load32(mem, uint64(uint32(v14+int32(-64)))))
-							t44 := m.Mfn1186(t42, t43)
+							t44 := m.Mfn1207(t42, t43)
 							mem = m.Mmemory
 							v16 = t44
 							v14 = t41 & int32(v16)
@@ -10734,7 +11807,7 @@ func (m *Module) Mfn1337(v0, v1 int32) int32 {
 		return v5
 	}
 }
-func (m *Module) Mfn1338(v0, v1 int32) int32 {
+func (m *Module) Mfn1360(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10 int32
 	var v11 int64
 	var v12, v13, v14 int32
@@ -10750,7 +11823,7 @@ func (m *Module) Mfn1338(v0, v1 int32) int32 {
 		v3 = t1
 		v4 = v3 + int32(1)
 		if v4 == 0 {
-			m.Mfn192(int32(574340), int32(57), int32(574368))
+			m.Mfn193(int32(574852), int32(57), int32(574880))
 			panic("wasm2go: unreachable")
 		}
 		{
@@ -10782,7 +11855,7 @@ func (m *Module) Mfn1338(v0, v1 int32) int32 {
 							goto l2
 						}
 						if uint32(v4) > uint32(0x1fffffff) {
-							m.Mfn192(int32(574340), int32(57), int32(574368))
+							m.Mfn193(int32(574852), int32(57), int32(574880))
 							panic("wasm2go: unreachable")
 						}
 						t8 := int32(uint32(v4<<3) / uint32(7))
@@ -10797,7 +11870,7 @@ func (m *Module) Mfn1338(v0, v1 int32) int32 {
 					v4 = p9
 				}
 			l4:
-				m.Mfn978(v2+int32(32), int32(40), v4)
+				m.Mfn989(v2+int32(32), int32(40), v4)
 				mem = m.Mmemory
 				t10 := int32(load32(mem, uint64(uint32(v2))+36))
 				v5 = t10
@@ -10861,7 +11934,7 @@ func (m *Module) Mfn1338(v0, v1 int32) int32 {
 							v14 = t19 + (int32(0)-v13)*int32(40)
 							t20 := int32(load32(mem, uint64(uint32(v14+int32(-36)))))
 							t21 := int32(load32(mem, uint64(uint32(v14+int32(-32)))))
-							t22 := m.Mfn1186(t20, t21)
+							t22 := m.Mfn1207(t20, t21)
 							mem = m.Mmemory
 							v15 = t22
 							v14 = t18 & int32(v15)
@@ -10928,7 +12001,7 @@ func (m *Module) Mfn1338(v0, v1 int32) int32 {
 						goto l14
 					}
 				}
-				m.Mfn979(v2 + int32(4))
+				m.Mfn990(v2 + int32(4))
 				mem = m.Mmemory
 				goto l15
 			}
@@ -10996,7 +12069,7 @@ func (m *Module) Mfn1338(v0, v1 int32) int32 {
 							v14 = v8 + v12
 							t42 := int32(load32(mem, uint64(uint32(v14+int32(-36)))))
 							t43 := int32(load32(mem, uint64(uint32(v14+int32(-32)))))
-							t44 := m.Mfn1186(t42, t43)
+							t44 := m.Mfn1207(t42, t43)
 							mem = m.Mmemory
 							v16 = t44
 							v14 = t41 & int32(v16)
@@ -11116,7 +12189,7 @@ func (m *Module) Mfn1338(v0, v1 int32) int32 {
 		return v5
 	}
 }
-func (m *Module) Mfn1339(v0, v1 int32) int32 {
+func (m *Module) Mfn1361(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10 int32
 	var v11 int64
 	var v12, v13, v14 int32
@@ -11132,7 +12205,7 @@ func (m *Module) Mfn1339(v0, v1 int32) int32 {
 		v3 = t1
 		v4 = v3 + int32(1)
 		if v4 == 0 {
-			m.Mfn192(int32(574340), int32(57), int32(574368))
+			m.Mfn193(int32(574852), int32(57), int32(574880))
 			panic("wasm2go: unreachable")
 		}
 		{
@@ -11164,7 +12237,7 @@ func (m *Module) Mfn1339(v0, v1 int32) int32 {
 							goto l2
 						}
 						if uint32(v4) > uint32(0x1fffffff) {
-							m.Mfn192(int32(574340), int32(57), int32(574368))
+							m.Mfn193(int32(574852), int32(57), int32(574880))
 							panic("wasm2go: unreachable")
 						}
 						t8 := int32(uint32(v4<<3) / uint32(7))
@@ -11179,7 +12252,7 @@ func (m *Module) Mfn1339(v0, v1 int32) int32 {
 					v4 = p9
 				}
 			l4:
-				m.Mfn978(v2+int32(32), int32(12), v4)
+				m.Mfn989(v2+int32(32), int32(12), v4)
 				mem = m.Mmemory
 				t10 := int32(load32(mem, uint64(uint32(v2))+36))
 				v5 = t10
@@ -11243,7 +12316,7 @@ func (m *Module) Mfn1339(v0, v1 int32) int32 {
 							v14 = t19 + (int32(0)-v13)*int32(12)
 							t20 := int32(load32(mem, uint64(uint32(v14+int32(-8)))))
 							t21 := int32(load32(mem, uint64(uint32(v14+int32(-4)))))
-							t22 := m.Mfn1186(t20, t21)
+							t22 := m.Mfn1207(t20, t21)
 							mem = m.Mmemory
 							v15 = t22
 							v14 = t18 & int32(v15)
@@ -11316,7 +12389,7 @@ func (m *Module) Mfn1339(v0, v1 int32) int32 {
 						goto l14
 					}
 				}
-				m.Mfn979(v2 + int32(4))
+				m.Mfn990(v2 + int32(4))
 				mem = m.Mmemory
 				goto l15
 			}
@@ -11384,7 +12457,7 @@ func (m *Module) Mfn1339(v0, v1 int32) int32 {
 							v14 = v8 + v12
 							t45 := int32(load32(mem, uint64(uint32(v14+int32(-8)))))
 							t46 := int32(load32(mem, uint64(uint32(v14+int32(-4)))))
-							t47 := m.Mfn1186(t45, t46)
+							t47 := m.Mfn1207(t45, t46)
 							mem = m.Mmemory
 							v16 = t47
 							v14 = t44 & int32(v16)
@@ -11508,7 +12581,7 @@ func (m *Module) Mfn1339(v0, v1 int32) int32 {
 		return v5
 	}
 }
-func (m *Module) Mfn1340(v0, v1 int32) int32 {
+func (m *Module) Mfn1362(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10 int32
 	var v11 int64
 	var v12, v13 int32
@@ -11526,7 +12599,7 @@ func (m *Module) Mfn1340(v0, v1 int32) int32 {
 		v3 = t1
 		v4 = v3 + int32(1)
 		if v4 == 0 {
-			m.Mfn192(int32(574340), int32(57), int32(574368))
+			m.Mfn193(int32(574852), int32(57), int32(574880))
 			panic("wasm2go: unreachable")
 		}
 		{
@@ -11558,7 +12631,7 @@ func (m *Module) Mfn1340(v0, v1 int32) int32 {
 							goto l2
 						}
 						if uint32(v4) > uint32(0x1fffffff) {
-							m.Mfn192(int32(574340), int32(57), int32(574368))
+							m.Mfn193(int32(574852), int32(57), int32(574880))
 							panic("wasm2go: unreachable")
 						}
 						t8 := int32(uint32(v4<<3) / uint32(7))
@@ -11573,7 +12646,7 @@ func (m *Module) Mfn1340(v0, v1 int32) int32 {
 					v4 = p9
 				}
 			l4:
-				m.Mfn978(v2+int32(32), int32(36), v4)
+				m.Mfn989(v2+int32(32), int32(36), v4)
 				mem = m.Mmemory
 				t10 := int32(load32(mem, uint64(uint32(v2))+36))
 				v5 = t10
@@ -11634,7 +12707,7 @@ func (m *Module) Mfn1340(v0, v1 int32) int32 {
 							t18 := v5
 							t19 := v10
 							v13 = int32(uint32(int64(bits.TrailingZeros64(uint64(v11))))>>3) + v4
-							t20 := m.Mfn966(t19 + (int32(0)-v13)*int32(36) + int32(-36))
+							t20 := m.Mfn977(t19 + (int32(0)-v13)*int32(36) + int32(-36))
 							mem = m.Mmemory
 							v14 = t20
 							v15 = t18 & int32(v14)
@@ -11701,7 +12774,7 @@ func (m *Module) Mfn1340(v0, v1 int32) int32 {
 						goto l14
 					}
 				}
-				m.Mfn979(v2 + int32(4))
+				m.Mfn990(v2 + int32(4))
 				mem = m.Mmemory
 				goto l15
 			}
@@ -11765,7 +12838,7 @@ func (m *Module) Mfn1340(v0, v1 int32) int32 {
 					{
 					l28:
 						{
-							t39 := m.Mfn966(v8 + v12 + int32(-36))
+							t39 := m.Mfn977(v8 + v12 + int32(-36))
 							mem = m.Mmemory
 							t40 := v6
 							v16 = t39
@@ -11886,7 +12959,7 @@ func (m *Module) Mfn1340(v0, v1 int32) int32 {
 		return v5
 	}
 }
-func (m *Module) Mfn1353(v0, v1 int32) int32 {
+func (m *Module) Mfn1375(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10 int32
 	var v11 int64
 	var v12, v13 int32
@@ -11902,7 +12975,7 @@ func (m *Module) Mfn1353(v0, v1 int32) int32 {
 		v3 = t1
 		v4 = v3 + int32(1)
 		if v4 == 0 {
-			m.Mfn192(int32(574340), int32(57), int32(574368))
+			m.Mfn193(int32(574852), int32(57), int32(574880))
 			panic("wasm2go: unreachable")
 		}
 		{
@@ -11934,7 +13007,7 @@ func (m *Module) Mfn1353(v0, v1 int32) int32 {
 							goto l2
 						}
 						if uint32(v4) > uint32(0x1fffffff) {
-							m.Mfn192(int32(574340), int32(57), int32(574368))
+							m.Mfn193(int32(574852), int32(57), int32(574880))
 							panic("wasm2go: unreachable")
 						}
 						t8 := int32(uint32(v4<<3) / uint32(7))
@@ -11949,7 +13022,7 @@ func (m *Module) Mfn1353(v0, v1 int32) int32 {
 					v4 = p9
 				}
 			l4:
-				m.Mfn978(v2+int32(32), int32(8), v4)
+				m.Mfn989(v2+int32(32), int32(8), v4)
 				mem = m.Mmemory
 				t10 := int32(load32(mem, uint64(uint32(v2))+36))
 				v5 = t10
@@ -12078,7 +13151,7 @@ func (m *Module) Mfn1353(v0, v1 int32) int32 {
 						goto l14
 					}
 				}
-				m.Mfn979(v2 + int32(4))
+				m.Mfn990(v2 + int32(4))
 				mem = m.Mmemory
 				goto l15
 			}
@@ -12266,7 +13339,7 @@ func (m *Module) Mfn1353(v0, v1 int32) int32 {
 		return v5
 	}
 }
-func (m *Module) Mfn1357(v0, v1 int32) int32 {
+func (m *Module) Mfn1379(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -12281,21 +13354,21 @@ func (m *Module) Mfn1357(v0, v1 int32) int32 {
 				goto l0
 			}
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(8)))
-			t3 := m.Mfn514(v1, int32(574182), int32(3), v2+int32(12), int32(69))
+			t3 := m.Mfn527(v1, int32(574694), int32(3), v2+int32(12), int32(69))
 			mem = m.Mmemory
 			v0 = t3
 			goto l1
 		}
 	l0:
 		store32(mem, uint64(uint32(v2))+8, uint32(v0))
-		t4 := m.Mfn514(v1, int32(574180), int32(2), v2+int32(8), int32(70))
+		t4 := m.Mfn527(v1, int32(574692), int32(2), v2+int32(8), int32(70))
 		v0 = t4
 	}
 l1:
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1358(v0, v1 int32) int32 {
+func (m *Module) Mfn1380(v0, v1 int32) int32 {
 	var v2, v3 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(48)
@@ -12311,7 +13384,7 @@ func (m *Module) Mfn1358(v0, v1 int32) int32 {
 	store32(mem, uint64(uint32(t4))+20, uint32(v0))
 	t5 := int32(load32(mem, uint64(uint32(v0))))
 	t6 := int32(mem[uint64(uint32(t5))+87])
-	m.Mfn1425(v2+int32(8), t6)
+	m.Mfn1447(v2+int32(8), t6)
 	mem = m.Mmemory
 	t7 := int64(load64(mem, uint64(uint32(v2))+8))
 	store64(mem, uint64(uint32(v2))+24, uint64(t7))
@@ -12319,12 +13392,12 @@ func (m *Module) Mfn1358(v0, v1 int32) int32 {
 	store32(mem, uint64(uint32(v2))+36, uint32(5))
 	store32(mem, uint64(uint32(v2))+40, uint32(v2+int32(20)))
 	store32(mem, uint64(uint32(v2))+32, uint32(v2+int32(24)))
-	t8 := m.Mfn494(v1, v3, int32(153594), v2+int32(32))
+	t8 := m.Mfn507(v1, v3, int32(153821), v2+int32(32))
 	v1 = t8
 	m.Mg0 = v2 + int32(48)
 	return v1
 }
-func (m *Module) Mfn1377(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn1399(v0, v1, v2 int32) int32 {
 	var v3, v4, v5 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(16)
@@ -12334,7 +13407,7 @@ func (m *Module) Mfn1377(v0, v1, v2 int32) int32 {
 	t1 := int32(load32(mem, uint64(uint32(v2))))
 	t2 := int32(load32(mem, uint64(uint32(v2))+4))
 	t3 := int32(load32(mem, uint64(uint32(t2))+12))
-	t4 := m.Mt0[uint(t3)].(func(int32, int32, int32) int32)(t1, int32(576738), int32(1))
+	t4 := m.Mt0[uint(t3)].(func(int32, int32, int32) int32)(t1, int32(577250), int32(1))
 	mem = m.Mmemory
 	v5 = t4
 	mem[uint64(uint32(v3))+9] = byte(i32(0))
@@ -12348,7 +13421,7 @@ func (m *Module) Mfn1377(v0, v1, v2 int32) int32 {
 			v2 = v1 * int32(152)
 		l1:
 			store32(mem, uint64(uint32(v3))+12, uint32(v0))
-			_ = m.Mfn533(v3+int32(4), v3+int32(12), int32(103))
+			_ = m.Mfn546(v3+int32(4), v3+int32(12), int32(103))
 			mem = m.Mmemory
 			v0 = v0 + int32(152)
 			v2 = v2 + int32(-152)
@@ -12372,14 +13445,14 @@ func (m *Module) Mfn1377(v0, v1, v2 int32) int32 {
 		t8 := int32(load32(mem, uint64(uint32(v0))))
 		t9 := int32(load32(mem, uint64(uint32(v0))+4))
 		t10 := int32(load32(mem, uint64(uint32(t9))+12))
-		t11 := m.Mt0[uint(t10)].(func(int32, int32, int32) int32)(t8, int32(576744), int32(1))
+		t11 := m.Mt0[uint(t10)].(func(int32, int32, int32) int32)(t8, int32(577256), int32(1))
 		v4 = t11
 	}
 l3:
 	m.Mg0 = v3 + int32(16)
 	return v4
 }
-func (m *Module) Mfn1359(v0, v1 int32) int32 {
+func (m *Module) Mfn1381(v0, v1 int32) int32 {
 	var v2, v3 int32
 	var v4 int64
 	var v5, v6, v7 int32
@@ -12401,7 +13474,7 @@ func (m *Module) Mfn1359(v0, v1 int32) int32 {
 			t4 := int32(load32(mem, uint64(uint32(v1))))
 			t5 := int32(load32(mem, uint64(uint32(v1))+4))
 			t6 := int32(load32(mem, uint64(uint32(t5))+12))
-			t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(571753), int32(4))
+			t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(572257), int32(4))
 			mem = m.Mmemory
 			v0 = t7
 			goto l18
@@ -12409,97 +13482,97 @@ func (m *Module) Mfn1359(v0, v1 int32) int32 {
 			t8 := int32(load32(mem, uint64(uint32(v1))))
 			t9 := int32(load32(mem, uint64(uint32(v1))+4))
 			t10 := int32(load32(mem, uint64(uint32(t9))+12))
-			t11 := m.Mt0[uint(t10)].(func(int32, int32, int32) int32)(t8, int32(571757), int32(6))
+			t11 := m.Mt0[uint(t10)].(func(int32, int32, int32) int32)(t8, int32(572261), int32(6))
 			mem = m.Mmemory
 			v0 = t11
 			goto l18
 		case 2:
 			store32(mem, uint64(uint32(v2))+16, uint32(v3+int32(8)))
-			t12 := m.Mfn514(v1, int32(571163), int32(7), v2+int32(16), int32(71))
+			t12 := m.Mfn527(v1, int32(571667), int32(7), v2+int32(16), int32(71))
 			mem = m.Mmemory
 			v0 = t12
 			goto l18
 		case 3:
 			store32(mem, uint64(uint32(v2))+16, uint32(v3+int32(8)))
-			t13 := m.Mfn514(v1, int32(571763), int32(3), v2+int32(16), int32(72))
+			t13 := m.Mfn527(v1, int32(572267), int32(3), v2+int32(16), int32(72))
 			mem = m.Mmemory
 			v0 = t13
 			goto l18
 		case 4:
 			store32(mem, uint64(uint32(v2))+16, uint32(v3+int32(8)))
-			t14 := m.Mfn514(v1, int32(570592), int32(4), v2+int32(16), int32(73))
+			t14 := m.Mfn527(v1, int32(571092), int32(4), v2+int32(16), int32(73))
 			mem = m.Mmemory
 			v0 = t14
 			goto l18
 		case 5:
 			store32(mem, uint64(uint32(v2))+16, uint32(v3+int32(8)))
-			t15 := m.Mfn514(v1, int32(571074), int32(8), v2+int32(16), int32(74))
+			t15 := m.Mfn527(v1, int32(571578), int32(8), v2+int32(16), int32(74))
 			mem = m.Mmemory
 			v0 = t15
 			goto l18
 		case 6:
 			store32(mem, uint64(uint32(v2))+16, uint32(v3+int32(8)))
-			t16 := m.Mfn514(v1, int32(571766), int32(8), v2+int32(16), int32(75))
+			t16 := m.Mfn527(v1, int32(572270), int32(8), v2+int32(16), int32(75))
 			mem = m.Mmemory
 			v0 = t16
 			goto l18
 		case 7:
 			store32(mem, uint64(uint32(v2))+16, uint32(v3+int32(8)))
-			t17 := m.Mfn514(v1, int32(569815), int32(10), v2+int32(16), int32(76))
+			t17 := m.Mfn527(v1, int32(570315), int32(10), v2+int32(16), int32(76))
 			mem = m.Mmemory
 			v0 = t17
 			goto l18
 		case 8:
 			store32(mem, uint64(uint32(v2))+16, uint32(v3+int32(8)))
-			t18 := m.Mfn514(v1, int32(570669), int32(12), v2+int32(16), int32(77))
+			t18 := m.Mfn527(v1, int32(571169), int32(12), v2+int32(16), int32(77))
 			mem = m.Mmemory
 			v0 = t18
 			goto l18
 		case 9:
 			store32(mem, uint64(uint32(v2))+16, uint32(v3))
-			t19 := m.Mfn514(v1, int32(569412), int32(10), v2+int32(16), int32(78))
+			t19 := m.Mfn527(v1, int32(569912), int32(10), v2+int32(16), int32(78))
 			mem = m.Mmemory
 			v0 = t19
 			goto l18
 		case 10:
 			store32(mem, uint64(uint32(v2))+16, uint32(v3+int32(8)))
-			t20 := m.Mfn514(v1, int32(571774), int32(11), v2+int32(16), int32(79))
+			t20 := m.Mfn527(v1, int32(572278), int32(11), v2+int32(16), int32(79))
 			mem = m.Mmemory
 			v0 = t20
 			goto l18
 		case 11:
 			store32(mem, uint64(uint32(v2))+16, uint32(v3+int32(8)))
-			t21 := m.Mfn514(v1, int32(571344), int32(7), v2+int32(16), int32(80))
+			t21 := m.Mfn527(v1, int32(571848), int32(7), v2+int32(16), int32(80))
 			mem = m.Mmemory
 			v0 = t21
 			goto l18
 		case 12:
 			store32(mem, uint64(uint32(v2))+16, uint32(v3+int32(8)))
-			t22 := m.Mfn514(v1, int32(571351), int32(5), v2+int32(16), int32(81))
+			t22 := m.Mfn527(v1, int32(571855), int32(5), v2+int32(16), int32(81))
 			mem = m.Mmemory
 			v0 = t22
 			goto l18
 		case 13:
 			store32(mem, uint64(uint32(v2))+16, uint32(v3+int32(8)))
-			t23 := m.Mfn514(v1, int32(571356), int32(4), v2+int32(16), int32(82))
+			t23 := m.Mfn527(v1, int32(571860), int32(4), v2+int32(16), int32(82))
 			mem = m.Mmemory
 			v0 = t23
 			goto l18
 		case 14:
 			store32(mem, uint64(uint32(v2))+16, uint32(v3+int32(8)))
-			t24 := m.Mfn514(v1, int32(571785), int32(6), v2+int32(16), int32(83))
+			t24 := m.Mfn527(v1, int32(572289), int32(6), v2+int32(16), int32(83))
 			mem = m.Mmemory
 			v0 = t24
 			goto l18
 		case 15:
 			store32(mem, uint64(uint32(v2))+16, uint32(v3+int32(8)))
-			t25 := m.Mfn514(v1, int32(571791), int32(5), v2+int32(16), int32(84))
+			t25 := m.Mfn527(v1, int32(572295), int32(5), v2+int32(16), int32(84))
 			mem = m.Mmemory
 			v0 = t25
 			goto l18
 		case 16:
 			store32(mem, uint64(uint32(v2))+16, uint32(v3+int32(16)))
-			t26 := m.Mfn540(v1, int32(571796), int32(7), int32(569670), int32(5), v3+int32(8), int32(85), int32(571803), int32(6), v2+int32(16), int32(86))
+			t26 := m.Mfn553(v1, int32(572300), int32(7), int32(570170), int32(5), v3+int32(8), int32(85), int32(572307), int32(6), v2+int32(16), int32(86))
 			mem = m.Mmemory
 			v0 = t26
 			goto l18
@@ -12512,7 +13585,7 @@ func (m *Module) Mfn1359(v0, v1 int32) int32 {
 			v6 = t28
 			t30 := int32(load32(mem, uint64(uint32(v6))+12))
 			v7 = t30
-			t31 := m.Mt0[uint(v7)].(func(int32, int32, int32) int32)(t29, int32(571809), int32(4))
+			t31 := m.Mt0[uint(v7)].(func(int32, int32, int32) int32)(t29, int32(0x8bb99), int32(4))
 			mem = m.Mmemory
 			if t31 != 0 {
 				goto l18
@@ -12524,14 +13597,14 @@ func (m *Module) Mfn1359(v0, v1 int32) int32 {
 						goto l19
 					}
 					v0 = int32(1)
-					t33 := m.Mt0[uint(v7)].(func(int32, int32, int32) int32)(v5, int32(158195), int32(1))
+					t33 := m.Mt0[uint(v7)].(func(int32, int32, int32) int32)(v5, int32(158419), int32(1))
 					mem = m.Mmemory
 					if t33 != 0 {
 						goto l18
 					}
 					t34 := int32(load32(mem, uint64(uint32(v3))+12))
 					t35 := int32(load32(mem, uint64(uint32(v3))+16))
-					t36 := m.Mfn1377(t34, t35, v1)
+					t36 := m.Mfn1399(t34, t35, v1)
 					mem = m.Mmemory
 					if t36 == 0 {
 						goto l20
@@ -12539,7 +13612,7 @@ func (m *Module) Mfn1359(v0, v1 int32) int32 {
 					goto l18
 				}
 			l19:
-				t37 := m.Mt0[uint(v7)].(func(int32, int32, int32) int32)(v5, int32(158196), int32(2))
+				t37 := m.Mt0[uint(v7)].(func(int32, int32, int32) int32)(v5, int32(158420), int32(2))
 				mem = m.Mmemory
 				if t37 != 0 {
 					goto l18
@@ -12550,12 +13623,12 @@ func (m *Module) Mfn1359(v0, v1 int32) int32 {
 				store64(mem, uint64(uint32(v2))+24, uint64(t38))
 				store32(mem, uint64(uint32(v2))+4, uint32(v6))
 				store32(mem, uint64(uint32(v2)), uint32(v5))
-				store32(mem, uint64(uint32(v2))+20, uint32(158428))
+				store32(mem, uint64(uint32(v2))+20, uint32(158652))
 				store32(mem, uint64(uint32(v2))+8, uint32(v2+int32(15)))
 				store32(mem, uint64(uint32(v2))+16, uint32(v2))
 				t39 := int32(load32(mem, uint64(uint32(v3))+12))
 				t40 := int32(load32(mem, uint64(uint32(v3))+16))
-				t41 := m.Mfn1377(t39, t40, v2+int32(16))
+				t41 := m.Mfn1399(t39, t40, v2+int32(16))
 				mem = m.Mmemory
 				if t41 != 0 {
 					goto l18
@@ -12563,7 +13636,7 @@ func (m *Module) Mfn1359(v0, v1 int32) int32 {
 				t42 := int32(load32(mem, uint64(uint32(v2))+16))
 				t43 := int32(load32(mem, uint64(uint32(v2))+20))
 				t44 := int32(load32(mem, uint64(uint32(t43))+12))
-				t45 := m.Mt0[uint(t44)].(func(int32, int32, int32) int32)(t42, int32(576740), int32(2))
+				t45 := m.Mt0[uint(t44)].(func(int32, int32, int32) int32)(t42, int32(577252), int32(2))
 				mem = m.Mmemory
 				if t45 != 0 {
 					goto l18
@@ -12573,7 +13646,7 @@ func (m *Module) Mfn1359(v0, v1 int32) int32 {
 			t46 := int32(load32(mem, uint64(uint32(v1))))
 			t47 := int32(load32(mem, uint64(uint32(v1))+4))
 			t48 := int32(load32(mem, uint64(uint32(t47))+12))
-			t49 := m.Mt0[uint(t48)].(func(int32, int32, int32) int32)(t46, int32(158194), int32(1))
+			t49 := m.Mt0[uint(t48)].(func(int32, int32, int32) int32)(t46, int32(158418), int32(1))
 			v0 = t49
 		}
 	}
@@ -12581,7 +13654,7 @@ l18:
 	m.Mg0 = v2 + int32(32)
 	return v0
 }
-func (m *Module) Mfn1360(v0, v1 int32) int32 {
+func (m *Module) Mfn1382(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -12594,21 +13667,21 @@ func (m *Module) Mfn1360(v0, v1 int32) int32 {
 				goto l0
 			}
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(8)))
-			t2 := m.Mfn514(v1, int32(574182), int32(3), v2+int32(12), int32(69))
+			t2 := m.Mfn527(v1, int32(574694), int32(3), v2+int32(12), int32(69))
 			mem = m.Mmemory
 			v0 = t2
 			goto l1
 		}
 	l0:
 		store32(mem, uint64(uint32(v2))+8, uint32(v0))
-		t3 := m.Mfn514(v1, int32(574180), int32(2), v2+int32(8), int32(70))
+		t3 := m.Mfn527(v1, int32(574692), int32(2), v2+int32(8), int32(70))
 		v0 = t3
 	}
 l1:
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1361(v0, v1 int32) int32 {
+func (m *Module) Mfn1383(v0, v1 int32) int32 {
 	var v2 int32
 	var v3 int64
 	t0 := m.Mg0
@@ -12627,19 +13700,19 @@ func (m *Module) Mfn1361(v0, v1 int32) int32 {
 		switch p3 {
 		default:
 			store32(mem, uint64(uint32(v2))+4, uint32(v0+int32(40)))
-			t4 := m.Mfn540(v1, int32(570568), int32(7), int32(570575), int32(5), v0+int32(8), int32(87), int32(572251), int32(11), v2+int32(4), int32(88))
+			t4 := m.Mfn553(v1, int32(571068), int32(7), int32(571075), int32(5), v0+int32(8), int32(87), int32(572755), int32(11), v2+int32(4), int32(88))
 			mem = m.Mmemory
 			v0 = t4
 			goto l4
 		case 1:
 			store32(mem, uint64(uint32(v2))+8, uint32(v0+int32(8)))
-			t5 := m.Mfn539(v1, int32(572262), int32(4), int32(572266), int32(8), v2+int32(8), int32(88))
+			t5 := m.Mfn552(v1, int32(572766), int32(4), int32(572770), int32(8), v2+int32(8), int32(88))
 			mem = m.Mmemory
 			v0 = t5
 			goto l4
 		case 2:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(16)))
-			t6 := m.Mfn542(v1, int32(572274), int32(6), int32(571516), int32(6), v0, int32(89), int32(572280), int32(7), v0+int32(32), int32(85), int32(572287), int32(13), v0+int32(40), int32(85), int32(572300), int32(8), v2+int32(12), int32(90))
+			t6 := m.Mfn555(v1, int32(572778), int32(6), int32(572020), int32(6), v0, int32(89), int32(572784), int32(7), v0+int32(32), int32(85), int32(572791), int32(13), v0+int32(40), int32(85), int32(572804), int32(8), v2+int32(12), int32(90))
 			mem = m.Mmemory
 			v0 = t6
 			goto l4
@@ -12647,7 +13720,7 @@ func (m *Module) Mfn1361(v0, v1 int32) int32 {
 			t7 := int32(load32(mem, uint64(uint32(v1))))
 			t8 := int32(load32(mem, uint64(uint32(v1))+4))
 			t9 := int32(load32(mem, uint64(uint32(t8))+12))
-			t10 := m.Mt0[uint(t9)].(func(int32, int32, int32) int32)(t7, int32(572308), int32(4))
+			t10 := m.Mt0[uint(t9)].(func(int32, int32, int32) int32)(t7, int32(572812), int32(4))
 			v0 = t10
 		}
 	}
@@ -12655,7 +13728,7 @@ l4:
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1362(v0, v1 int32) int32 {
+func (m *Module) Mfn1384(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -12670,21 +13743,21 @@ func (m *Module) Mfn1362(v0, v1 int32) int32 {
 				goto l0
 			}
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(4)))
-			t3 := m.Mfn514(v1, int32(572328), int32(5), v2+int32(12), int32(91))
+			t3 := m.Mfn527(v1, int32(572832), int32(5), v2+int32(12), int32(91))
 			mem = m.Mmemory
 			v0 = t3
 			goto l1
 		}
 	l0:
 		store32(mem, uint64(uint32(v2))+8, uint32(v0))
-		t4 := m.Mfn514(v1, int32(570568), int32(7), v2+int32(8), int32(92))
+		t4 := m.Mfn527(v1, int32(571068), int32(7), v2+int32(8), int32(92))
 		v0 = t4
 	}
 l1:
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1363(v0, v1 int32) int32 {
+func (m *Module) Mfn1385(v0, v1 int32) int32 {
 	var v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -12700,7 +13773,7 @@ func (m *Module) Mfn1363(v0, v1 int32) int32 {
 	t4 := int32(load32(mem, uint64(uint32(v1))))
 	t5 := int32(load32(mem, uint64(uint32(v1))+4))
 	t6 := int32(load32(mem, uint64(uint32(t5))+12))
-	t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(576738), int32(1))
+	t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(577250), int32(1))
 	mem = m.Mmemory
 	v5 = t7
 	mem[uint64(uint32(v2))+9] = byte(i32(0))
@@ -12714,7 +13787,7 @@ func (m *Module) Mfn1363(v0, v1 int32) int32 {
 			v1 = v4 * int32(48)
 		l1:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0))
-			_ = m.Mfn533(v2+int32(4), v2+int32(12), int32(71))
+			_ = m.Mfn546(v2+int32(4), v2+int32(12), int32(71))
 			mem = m.Mmemory
 			v0 = v0 + int32(48)
 			v1 = v1 + int32(-48)
@@ -12738,27 +13811,27 @@ func (m *Module) Mfn1363(v0, v1 int32) int32 {
 		t11 := int32(load32(mem, uint64(uint32(v0))))
 		t12 := int32(load32(mem, uint64(uint32(v0))+4))
 		t13 := int32(load32(mem, uint64(uint32(t12))+12))
-		t14 := m.Mt0[uint(t13)].(func(int32, int32, int32) int32)(t11, int32(576744), int32(1))
+		t14 := m.Mt0[uint(t13)].(func(int32, int32, int32) int32)(t11, int32(577256), int32(1))
 		v3 = t14
 	}
 l3:
 	m.Mg0 = v2 + int32(16)
 	return v3
 }
-func (m *Module) Mfn1364(v0, v1 int32) int32 {
+func (m *Module) Mfn1386(v0, v1 int32) int32 {
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
 	t1 := int32(load32(mem, uint64(uint32(v0))))
 	t2 := int32(mem[uint64(uint32(t1))])
 	v0 = t2
-	t3 := int32(load32(mem, uint64(uint32(v0<<2))+719516))
-	t4 := int32(mem[uint64(uint32(v0))+719512])
+	t3 := int32(load32(mem, uint64(uint32(v0<<2))+720044))
+	t4 := int32(mem[uint64(uint32(v0))+720040])
 	t5 := int32(load32(mem, uint64(uint32(v1))+4))
 	t6 := int32(load32(mem, uint64(uint32(t5))+12))
 	t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t0, t3, t4)
 	return t7
 }
-func (m *Module) Mfn1365(v0, v1 int32) int32 {
+func (m *Module) Mfn1387(v0, v1 int32) int32 {
 	var v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -12774,7 +13847,7 @@ func (m *Module) Mfn1365(v0, v1 int32) int32 {
 	t4 := int32(load32(mem, uint64(uint32(v1))))
 	t5 := int32(load32(mem, uint64(uint32(v1))+4))
 	t6 := int32(load32(mem, uint64(uint32(t5))+12))
-	t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(576738), int32(1))
+	t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(577250), int32(1))
 	mem = m.Mmemory
 	v5 = t7
 	mem[uint64(uint32(v2))+9] = byte(i32(0))
@@ -12788,7 +13861,7 @@ func (m *Module) Mfn1365(v0, v1 int32) int32 {
 			v1 = v4 * int32(24)
 		l1:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0))
-			_ = m.Mfn533(v2+int32(4), v2+int32(12), int32(93))
+			_ = m.Mfn546(v2+int32(4), v2+int32(12), int32(93))
 			mem = m.Mmemory
 			v0 = v0 + int32(24)
 			v1 = v1 + int32(-24)
@@ -12812,14 +13885,14 @@ func (m *Module) Mfn1365(v0, v1 int32) int32 {
 		t11 := int32(load32(mem, uint64(uint32(v0))))
 		t12 := int32(load32(mem, uint64(uint32(v0))+4))
 		t13 := int32(load32(mem, uint64(uint32(t12))+12))
-		t14 := m.Mt0[uint(t13)].(func(int32, int32, int32) int32)(t11, int32(576744), int32(1))
+		t14 := m.Mt0[uint(t13)].(func(int32, int32, int32) int32)(t11, int32(577256), int32(1))
 		v3 = t14
 	}
 l3:
 	m.Mg0 = v2 + int32(16)
 	return v3
 }
-func (m *Module) Mfn1366(v0, v1 int32) int32 {
+func (m *Module) Mfn1388(v0, v1 int32) int32 {
 	var v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -12835,7 +13908,7 @@ func (m *Module) Mfn1366(v0, v1 int32) int32 {
 	t4 := int32(load32(mem, uint64(uint32(v1))))
 	t5 := int32(load32(mem, uint64(uint32(v1))+4))
 	t6 := int32(load32(mem, uint64(uint32(t5))+12))
-	t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(576738), int32(1))
+	t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(577250), int32(1))
 	mem = m.Mmemory
 	v5 = t7
 	mem[uint64(uint32(v2))+9] = byte(i32(0))
@@ -12849,7 +13922,7 @@ func (m *Module) Mfn1366(v0, v1 int32) int32 {
 			v1 = v4 << 5
 		l1:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0))
-			_ = m.Mfn533(v2+int32(4), v2+int32(12), int32(94))
+			_ = m.Mfn546(v2+int32(4), v2+int32(12), int32(94))
 			mem = m.Mmemory
 			v0 = v0 + int32(32)
 			v1 = v1 + int32(-32)
@@ -12873,14 +13946,14 @@ func (m *Module) Mfn1366(v0, v1 int32) int32 {
 		t11 := int32(load32(mem, uint64(uint32(v0))))
 		t12 := int32(load32(mem, uint64(uint32(v0))+4))
 		t13 := int32(load32(mem, uint64(uint32(t12))+12))
-		t14 := m.Mt0[uint(t13)].(func(int32, int32, int32) int32)(t11, int32(576744), int32(1))
+		t14 := m.Mt0[uint(t13)].(func(int32, int32, int32) int32)(t11, int32(577256), int32(1))
 		v3 = t14
 	}
 l3:
 	m.Mg0 = v2 + int32(16)
 	return v3
 }
-func (m *Module) Mfn1367(v0, v1 int32) int32 {
+func (m *Module) Mfn1389(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -12895,7 +13968,7 @@ func (m *Module) Mfn1367(v0, v1 int32) int32 {
 				goto l0
 			}
 			store32(mem, uint64(uint32(v2))+12, uint32(v0))
-			t3 := m.Mfn514(v1, int32(586948), int32(4), v2+int32(12), int32(95))
+			t3 := m.Mfn527(v1, int32(587460), int32(4), v2+int32(12), int32(95))
 			mem = m.Mmemory
 			v1 = t3
 			goto l1
@@ -12904,14 +13977,14 @@ func (m *Module) Mfn1367(v0, v1 int32) int32 {
 		t4 := int32(load32(mem, uint64(uint32(v1))))
 		t5 := int32(load32(mem, uint64(uint32(v1))+4))
 		t6 := int32(load32(mem, uint64(uint32(t5))+12))
-		t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(586944), int32(4))
+		t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(587456), int32(4))
 		v1 = t7
 	}
 l1:
 	m.Mg0 = v2 + int32(16)
 	return v1
 }
-func (m *Module) Mfn1368(v0, v1 int32) int32 {
+func (m *Module) Mfn1390(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -12921,12 +13994,12 @@ func (m *Module) Mfn1368(v0, v1 int32) int32 {
 	t2 := v2
 	v0 = t1
 	store32(mem, uint64(uint32(t2))+12, uint32(v0+int32(144)))
-	t3 := m.Mfn543(v1, int32(569412), int32(10), int32(297933), int32(4), v0+int32(120), int32(30), int32(516117), int32(7), v0+int32(132), int32(96), int32(569422), int32(6), v0, int32(97), int32(450372), int32(7), v0+int32(112), int32(98), int32(569428), int32(10), v2+int32(12), int32(99))
+	t3 := m.Mfn556(v1, int32(569912), int32(10), int32(298189), int32(4), v0+int32(120), int32(30), int32(516685), int32(7), v0+int32(132), int32(96), int32(569922), int32(6), v0, int32(97), int32(450908), int32(7), v0+int32(112), int32(98), int32(569928), int32(10), v2+int32(12), int32(99))
 	v0 = t3
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1369(v0, v1 int32) int32 {
+func (m *Module) Mfn1391(v0, v1 int32) int32 {
 	var v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -12942,7 +14015,7 @@ func (m *Module) Mfn1369(v0, v1 int32) int32 {
 	t4 := int32(load32(mem, uint64(uint32(v1))))
 	t5 := int32(load32(mem, uint64(uint32(v1))+4))
 	t6 := int32(load32(mem, uint64(uint32(t5))+12))
-	t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(576738), int32(1))
+	t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(577250), int32(1))
 	mem = m.Mmemory
 	v5 = t7
 	mem[uint64(uint32(v2))+9] = byte(i32(0))
@@ -12956,7 +14029,7 @@ func (m *Module) Mfn1369(v0, v1 int32) int32 {
 			v1 = v4 * int32(152)
 		l1:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0))
-			_ = m.Mfn533(v2+int32(4), v2+int32(12), int32(78))
+			_ = m.Mfn546(v2+int32(4), v2+int32(12), int32(78))
 			mem = m.Mmemory
 			v0 = v0 + int32(152)
 			v1 = v1 + int32(-152)
@@ -12980,14 +14053,14 @@ func (m *Module) Mfn1369(v0, v1 int32) int32 {
 		t11 := int32(load32(mem, uint64(uint32(v0))))
 		t12 := int32(load32(mem, uint64(uint32(v0))+4))
 		t13 := int32(load32(mem, uint64(uint32(t12))+12))
-		t14 := m.Mt0[uint(t13)].(func(int32, int32, int32) int32)(t11, int32(576744), int32(1))
+		t14 := m.Mt0[uint(t13)].(func(int32, int32, int32) int32)(t11, int32(577256), int32(1))
 		v3 = t14
 	}
 l3:
 	m.Mg0 = v2 + int32(16)
 	return v3
 }
-func (m *Module) Mfn1370(v0, v1 int32) int32 {
+func (m *Module) Mfn1392(v0, v1 int32) int32 {
 	var v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -13003,7 +14076,7 @@ func (m *Module) Mfn1370(v0, v1 int32) int32 {
 	t4 := int32(load32(mem, uint64(uint32(v1))))
 	t5 := int32(load32(mem, uint64(uint32(v1))+4))
 	t6 := int32(load32(mem, uint64(uint32(t5))+12))
-	t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(576738), int32(1))
+	t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(577250), int32(1))
 	mem = m.Mmemory
 	v5 = t7
 	mem[uint64(uint32(v2))+9] = byte(i32(0))
@@ -13017,7 +14090,7 @@ func (m *Module) Mfn1370(v0, v1 int32) int32 {
 			v1 = v4 * int32(40)
 		l1:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0))
-			_ = m.Mfn533(v2+int32(4), v2+int32(12), int32(100))
+			_ = m.Mfn546(v2+int32(4), v2+int32(12), int32(100))
 			mem = m.Mmemory
 			v0 = v0 + int32(40)
 			v1 = v1 + int32(-40)
@@ -13041,14 +14114,14 @@ func (m *Module) Mfn1370(v0, v1 int32) int32 {
 		t11 := int32(load32(mem, uint64(uint32(v0))))
 		t12 := int32(load32(mem, uint64(uint32(v0))+4))
 		t13 := int32(load32(mem, uint64(uint32(t12))+12))
-		t14 := m.Mt0[uint(t13)].(func(int32, int32, int32) int32)(t11, int32(576744), int32(1))
+		t14 := m.Mt0[uint(t13)].(func(int32, int32, int32) int32)(t11, int32(577256), int32(1))
 		v3 = t14
 	}
 l3:
 	m.Mg0 = v2 + int32(16)
 	return v3
 }
-func (m *Module) Mfn1371(v0, v1 int32) int32 {
+func (m *Module) Mfn1393(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -13068,7 +14141,7 @@ func (m *Module) Mfn1371(v0, v1 int32) int32 {
 	v7 = t5
 	t7 := int32(load32(mem, uint64(uint32(v7))+12))
 	v8 = t7
-	t8 := m.Mt0[uint(v8)].(func(int32, int32, int32) int32)(t6, int32(576738), int32(1))
+	t8 := m.Mt0[uint(v8)].(func(int32, int32, int32) int32)(t6, int32(577250), int32(1))
 	mem = m.Mmemory
 	v3 = t8
 	{
@@ -13096,7 +14169,7 @@ func (m *Module) Mfn1371(v0, v1 int32) int32 {
 							goto l4
 						}
 						v3 = int32(1)
-						t11 := m.Mt0[uint(v8)].(func(int32, int32, int32) int32)(v6, int32(576736), int32(1))
+						t11 := m.Mt0[uint(v8)].(func(int32, int32, int32) int32)(v6, int32(577248), int32(1))
 						mem = m.Mmemory
 						if t11 != 0 {
 							goto l1
@@ -13110,10 +14183,10 @@ func (m *Module) Mfn1371(v0, v1 int32) int32 {
 					{
 						t12 := int32(load32(mem, uint64(uint32(v0+int32(-4)))))
 						t13 := int32(load32(mem, uint64(uint32(v0))))
-						t14 := m.Mfn501(t12, t13, v2, int32(158428))
+						t14 := m.Mfn514(t12, t13, v2, int32(158652))
 						mem = m.Mmemory
 						if t14 == 0 {
-							t15 := m.Mfn520(v2, int32(576740), int32(2))
+							t15 := m.Mfn533(v2, int32(577252), int32(2))
 							mem = m.Mmemory
 							v3 = t15
 							goto l1
@@ -13126,7 +14199,7 @@ func (m *Module) Mfn1371(v0, v1 int32) int32 {
 					goto l3
 				}
 				v3 = int32(1)
-				t10 := m.Mt0[uint(v8)].(func(int32, int32, int32) int32)(v6, int32(458573), int32(2))
+				t10 := m.Mt0[uint(v8)].(func(int32, int32, int32) int32)(v6, int32(459109), int32(2))
 				mem = m.Mmemory
 				if t10 == 0 {
 					goto l3
@@ -13136,7 +14209,7 @@ func (m *Module) Mfn1371(v0, v1 int32) int32 {
 		l3:
 			t16 := int32(load32(mem, uint64(uint32(v0+int32(-4)))))
 			t17 := int32(load32(mem, uint64(uint32(v0))))
-			t18 := m.Mfn501(t16, t17, v6, v7)
+			t18 := m.Mfn514(t16, t17, v6, v7)
 			mem = m.Mmemory
 			v3 = t18
 		}
@@ -13152,14 +14225,14 @@ l0:
 		if v3 != 0 {
 			goto l7
 		}
-		t19 := m.Mt0[uint(v8)].(func(int32, int32, int32) int32)(v6, int32(576744), int32(1))
+		t19 := m.Mt0[uint(v8)].(func(int32, int32, int32) int32)(v6, int32(577256), int32(1))
 		v5 = t19
 	}
 l7:
 	m.Mg0 = v2 + int32(16)
 	return v5
 }
-func (m *Module) Mfn1372(v0, v1 int32) int32 {
+func (m *Module) Mfn1394(v0, v1 int32) int32 {
 	var v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -13175,7 +14248,7 @@ func (m *Module) Mfn1372(v0, v1 int32) int32 {
 	t4 := int32(load32(mem, uint64(uint32(v1))))
 	t5 := int32(load32(mem, uint64(uint32(v1))+4))
 	t6 := int32(load32(mem, uint64(uint32(t5))+12))
-	t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(576738), int32(1))
+	t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(577250), int32(1))
 	mem = m.Mmemory
 	v5 = t7
 	mem[uint64(uint32(v2))+9] = byte(i32(0))
@@ -13189,7 +14262,7 @@ func (m *Module) Mfn1372(v0, v1 int32) int32 {
 			v1 = v4 * int32(24)
 		l1:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0))
-			_ = m.Mfn533(v2+int32(4), v2+int32(12), int32(101))
+			_ = m.Mfn546(v2+int32(4), v2+int32(12), int32(101))
 			mem = m.Mmemory
 			v0 = v0 + int32(24)
 			v1 = v1 + int32(-24)
@@ -13213,14 +14286,14 @@ func (m *Module) Mfn1372(v0, v1 int32) int32 {
 		t11 := int32(load32(mem, uint64(uint32(v0))))
 		t12 := int32(load32(mem, uint64(uint32(v0))+4))
 		t13 := int32(load32(mem, uint64(uint32(t12))+12))
-		t14 := m.Mt0[uint(t13)].(func(int32, int32, int32) int32)(t11, int32(576744), int32(1))
+		t14 := m.Mt0[uint(t13)].(func(int32, int32, int32) int32)(t11, int32(577256), int32(1))
 		v3 = t14
 	}
 l3:
 	m.Mg0 = v2 + int32(16)
 	return v3
 }
-func (m *Module) Mfn1373(v0, v1 int32) int32 {
+func (m *Module) Mfn1395(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(48)
@@ -13242,7 +14315,7 @@ func (m *Module) Mfn1373(v0, v1 int32) int32 {
 			v5 = t4
 			t6 := int32(load32(mem, uint64(uint32(v5))+12))
 			v6 = t6
-			t7 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t5, int32(586948), int32(4))
+			t7 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t5, int32(587460), int32(4))
 			mem = m.Mmemory
 			if t7 != 0 {
 				goto l1
@@ -13255,13 +14328,13 @@ func (m *Module) Mfn1373(v0, v1 int32) int32 {
 						goto l2
 					}
 					v0 = int32(1)
-					t9 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158195), int32(1))
+					t9 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158419), int32(1))
 					mem = m.Mmemory
 					if t9 != 0 {
 						goto l1
 					}
 					store32(mem, uint64(uint32(v2))+28, uint32(v3))
-					t10 := m.Mfn514(v1, int32(571216), int32(6), v2+int32(28), int32(102))
+					t10 := m.Mfn527(v1, int32(571720), int32(6), v2+int32(28), int32(102))
 					mem = m.Mmemory
 					if t10 != 0 {
 						goto l1
@@ -13274,7 +14347,7 @@ func (m *Module) Mfn1373(v0, v1 int32) int32 {
 					goto l3
 				}
 			l2:
-				t14 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158196), int32(2))
+				t14 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158420), int32(2))
 				mem = m.Mmemory
 				if t14 != 0 {
 					goto l1
@@ -13283,13 +14356,13 @@ func (m *Module) Mfn1373(v0, v1 int32) int32 {
 				mem[uint64(uint32(v2))+27] = byte(i32(1))
 				store32(mem, uint64(uint32(v2))+16, uint32(v5))
 				store32(mem, uint64(uint32(v2))+12, uint32(v4))
-				store32(mem, uint64(uint32(v2))+32, uint32(158428))
+				store32(mem, uint64(uint32(v2))+32, uint32(158652))
 				t15 := int64(load64(mem, uint64(uint32(v1))+8))
 				store64(mem, uint64(uint32(v2))+36, uint64(t15))
 				store32(mem, uint64(uint32(v2))+20, uint32(v2+int32(27)))
 				store32(mem, uint64(uint32(v2))+28, uint32(v2+int32(12)))
 				store32(mem, uint64(uint32(v2))+44, uint32(v3))
-				t16 := m.Mfn514(v2+int32(28), int32(571216), int32(6), v2+int32(44), int32(102))
+				t16 := m.Mfn527(v2+int32(28), int32(571720), int32(6), v2+int32(44), int32(102))
 				mem = m.Mmemory
 				if t16 != 0 {
 					goto l1
@@ -13297,14 +14370,14 @@ func (m *Module) Mfn1373(v0, v1 int32) int32 {
 				t17 := int32(load32(mem, uint64(uint32(v2))+28))
 				t18 := int32(load32(mem, uint64(uint32(v2))+32))
 				t19 := int32(load32(mem, uint64(uint32(t18))+12))
-				t20 := m.Mt0[uint(t19)].(func(int32, int32, int32) int32)(t17, int32(576740), int32(2))
+				t20 := m.Mt0[uint(t19)].(func(int32, int32, int32) int32)(t17, int32(577252), int32(2))
 				mem = m.Mmemory
 				if t20 != 0 {
 					goto l1
 				}
 			}
 		l3:
-			t21 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158194), int32(1))
+			t21 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158418), int32(1))
 			mem = m.Mmemory
 			v0 = t21
 			goto l1
@@ -13313,14 +14386,14 @@ func (m *Module) Mfn1373(v0, v1 int32) int32 {
 		t22 := int32(load32(mem, uint64(uint32(v1))))
 		t23 := int32(load32(mem, uint64(uint32(v1))+4))
 		t24 := int32(load32(mem, uint64(uint32(t23))+12))
-		t25 := m.Mt0[uint(t24)].(func(int32, int32, int32) int32)(t22, int32(586944), int32(4))
+		t25 := m.Mt0[uint(t24)].(func(int32, int32, int32) int32)(t22, int32(587456), int32(4))
 		v0 = t25
 	}
 l1:
 	m.Mg0 = v2 + int32(48)
 	return v0
 }
-func (m *Module) Mfn1374(v0, v1 int32) int32 {
+func (m *Module) Mfn1396(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -13335,7 +14408,7 @@ func (m *Module) Mfn1374(v0, v1 int32) int32 {
 				goto l0
 			}
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(8)))
-			t3 := m.Mfn514(v1, int32(586948), int32(4), v2+int32(12), int32(102))
+			t3 := m.Mfn527(v1, int32(587460), int32(4), v2+int32(12), int32(102))
 			mem = m.Mmemory
 			v1 = t3
 			goto l1
@@ -13344,25 +14417,25 @@ func (m *Module) Mfn1374(v0, v1 int32) int32 {
 		t4 := int32(load32(mem, uint64(uint32(v1))))
 		t5 := int32(load32(mem, uint64(uint32(v1))+4))
 		t6 := int32(load32(mem, uint64(uint32(t5))+12))
-		t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(586944), int32(4))
+		t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(587456), int32(4))
 		v1 = t7
 	}
 l1:
 	m.Mg0 = v2 + int32(16)
 	return v1
 }
-func (m *Module) Mfn1375(v0, v1 int32) int32 {
+func (m *Module) Mfn1397(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
 	m.Mg0 = v2
 	store32(m.Mmemory, uint64(uint32(v2))+12, uint32(v0))
-	t1 := m.Mfn514(v1, int32(571216), int32(6), v2+int32(12), int32(102))
+	t1 := m.Mfn527(v1, int32(571720), int32(6), v2+int32(12), int32(102))
 	v0 = t1
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1376(v0, v1 int32) int32 {
+func (m *Module) Mfn1398(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(32)
@@ -13379,7 +14452,7 @@ func (m *Module) Mfn1376(v0, v1 int32) int32 {
 			t3 := int32(load32(mem, uint64(uint32(v1))))
 			t4 := int32(load32(mem, uint64(uint32(v1))+4))
 			t5 := int32(load32(mem, uint64(uint32(t4))+12))
-			t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(571727), int32(5))
+			t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(572231), int32(5))
 			mem = m.Mmemory
 			v0 = t6
 			goto l1
@@ -13393,7 +14466,7 @@ func (m *Module) Mfn1376(v0, v1 int32) int32 {
 		v5 = t8
 		t10 := int32(load32(mem, uint64(uint32(v5))+12))
 		v6 = t10
-		t11 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t9, int32(571722), int32(5))
+		t11 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t9, int32(572226), int32(5))
 		mem = m.Mmemory
 		if t11 != 0 {
 			goto l1
@@ -13405,12 +14478,12 @@ func (m *Module) Mfn1376(v0, v1 int32) int32 {
 					goto l2
 				}
 				v0 = int32(1)
-				t13 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158195), int32(1))
+				t13 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158419), int32(1))
 				mem = m.Mmemory
 				if t13 != 0 {
 					goto l1
 				}
-				t14 := m.Mfn599(v3, v1)
+				t14 := m.Mfn612(v3, v1)
 				mem = m.Mmemory
 				if t14 == 0 {
 					goto l3
@@ -13418,7 +14491,7 @@ func (m *Module) Mfn1376(v0, v1 int32) int32 {
 				goto l1
 			}
 		l2:
-			t15 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158196), int32(2))
+			t15 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158420), int32(2))
 			mem = m.Mmemory
 			if t15 != 0 {
 				goto l1
@@ -13427,29 +14500,29 @@ func (m *Module) Mfn1376(v0, v1 int32) int32 {
 			mem[uint64(uint32(v2))+15] = byte(i32(1))
 			store32(mem, uint64(uint32(v2))+4, uint32(v5))
 			store32(mem, uint64(uint32(v2)), uint32(v4))
-			store32(mem, uint64(uint32(v2))+20, uint32(158428))
+			store32(mem, uint64(uint32(v2))+20, uint32(158652))
 			t16 := int64(load64(mem, uint64(uint32(v1))+8))
 			store64(mem, uint64(uint32(v2))+24, uint64(t16))
 			store32(mem, uint64(uint32(v2))+8, uint32(v2+int32(15)))
 			store32(mem, uint64(uint32(v2))+16, uint32(v2))
-			t17 := m.Mfn599(v3, v2+int32(16))
+			t17 := m.Mfn612(v3, v2+int32(16))
 			if t17 != 0 {
 				goto l1
 			}
-			t18 := m.Mfn520(v2, int32(576740), int32(2))
+			t18 := m.Mfn533(v2, int32(577252), int32(2))
 			if t18 != 0 {
 				goto l1
 			}
 		}
 	l3:
-		t19 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158194), int32(1))
+		t19 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158418), int32(1))
 		v0 = t19
 	}
 l1:
 	m.Mg0 = v2 + int32(32)
 	return v0
 }
-func (m *Module) Mfn1378(v0, v1 int32) int32 {
+func (m *Module) Mfn1400(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -13457,12 +14530,12 @@ func (m *Module) Mfn1378(v0, v1 int32) int32 {
 	mem := m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v0))))
 	store32(mem, uint64(uint32(v2))+12, uint32(t1))
-	t2 := m.Mfn514(v1, int32(571216), int32(6), v2+int32(12), int32(102))
+	t2 := m.Mfn527(v1, int32(571720), int32(6), v2+int32(12), int32(102))
 	v0 = t2
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1379(v0, v1 int32) int32 {
+func (m *Module) Mfn1401(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(32)
@@ -13493,7 +14566,7 @@ func (m *Module) Mfn1379(v0, v1 int32) int32 {
 					goto l1
 				}
 				v0 = int32(1)
-				t8 := m.Mt0[uint(v5)].(func(int32, int32, int32) int32)(v4, int32(158195), int32(1))
+				t8 := m.Mt0[uint(v5)].(func(int32, int32, int32) int32)(v4, int32(158419), int32(1))
 				mem = m.Mmemory
 				if t8 != 0 {
 					goto l0
@@ -13502,7 +14575,7 @@ func (m *Module) Mfn1379(v0, v1 int32) int32 {
 				t10 := int32(load32(mem, uint64(uint32(v3))+8))
 				t11 := int32(load32(mem, uint64(uint32(v1))))
 				t12 := int32(load32(mem, uint64(uint32(v1))+4))
-				t13 := m.Mfn501(t9, t10, t11, t12)
+				t13 := m.Mfn514(t9, t10, t11, t12)
 				mem = m.Mmemory
 				if t13 == 0 {
 					goto l2
@@ -13510,7 +14583,7 @@ func (m *Module) Mfn1379(v0, v1 int32) int32 {
 				goto l0
 			}
 		l1:
-			t14 := m.Mt0[uint(v5)].(func(int32, int32, int32) int32)(v4, int32(158196), int32(2))
+			t14 := m.Mt0[uint(v5)].(func(int32, int32, int32) int32)(v4, int32(158420), int32(2))
 			mem = m.Mmemory
 			if t14 != 0 {
 				goto l0
@@ -13522,12 +14595,12 @@ func (m *Module) Mfn1379(v0, v1 int32) int32 {
 			store32(mem, uint64(uint32(v2))+24, uint32(v2+int32(31)))
 			t16 := int32(load32(mem, uint64(uint32(v3))+4))
 			t17 := int32(load32(mem, uint64(uint32(v3))+8))
-			t18 := m.Mfn501(t16, t17, v2+int32(16), int32(158428))
+			t18 := m.Mfn514(t16, t17, v2+int32(16), int32(158652))
 			mem = m.Mmemory
 			if t18 != 0 {
 				goto l0
 			}
-			t19 := m.Mfn520(v2+int32(16), int32(576740), int32(2))
+			t19 := m.Mfn533(v2+int32(16), int32(577252), int32(2))
 			mem = m.Mmemory
 			if t19 != 0 {
 				goto l0
@@ -13543,7 +14616,7 @@ func (m *Module) Mfn1379(v0, v1 int32) int32 {
 			t21 := int32(load32(mem, uint64(uint32(v1))))
 			t22 := int32(load32(mem, uint64(uint32(v1))+4))
 			t23 := int32(load32(mem, uint64(uint32(t22))+12))
-			t24 := m.Mt0[uint(t23)].(func(int32, int32, int32) int32)(t21, int32(458573), int32(2))
+			t24 := m.Mt0[uint(t23)].(func(int32, int32, int32) int32)(t21, int32(459109), int32(2))
 			mem = m.Mmemory
 			if t24 != 0 {
 				goto l0
@@ -13552,7 +14625,7 @@ func (m *Module) Mfn1379(v0, v1 int32) int32 {
 			t26 := int32(load32(mem, uint64(uint32(v3))+20))
 			t27 := int32(load32(mem, uint64(uint32(v1))))
 			t28 := int32(load32(mem, uint64(uint32(v1))+4))
-			t29 := m.Mfn501(t25, t26, t27, t28)
+			t29 := m.Mfn514(t25, t26, t27, t28)
 			mem = m.Mmemory
 			v0 = t29
 			goto l0
@@ -13567,24 +14640,24 @@ func (m *Module) Mfn1379(v0, v1 int32) int32 {
 		v0 = int32(1)
 		mem[uint64(uint32(v2))+31] = byte(i32(1))
 		store32(mem, uint64(uint32(v2))+24, uint32(v2+int32(31)))
-		t33 := m.Mfn501(v3, v6, v2+int32(16), int32(158428))
+		t33 := m.Mfn514(v3, v6, v2+int32(16), int32(158652))
 		mem = m.Mmemory
 		if t33 != 0 {
 			goto l0
 		}
-		t34 := m.Mfn520(v2+int32(16), int32(576740), int32(2))
+		t34 := m.Mfn533(v2+int32(16), int32(577252), int32(2))
 		mem = m.Mmemory
 		v0 = t34
 	}
 l0:
 	store32(mem, uint64(uint32(v2))+4, uint32(2))
 	mem[uint64(uint32(v2))+12] = byte(v0)
-	t35 := m.Mfn518(v2 + int32(4))
+	t35 := m.Mfn531(v2 + int32(4))
 	v1 = t35
 	m.Mg0 = v2 + int32(32)
 	return v1
 }
-func (m *Module) Mfn1380(v0, v1 int32) int32 {
+func (m *Module) Mfn1402(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -13594,21 +14667,21 @@ func (m *Module) Mfn1380(v0, v1 int32) int32 {
 	t2 := v2
 	v0 = t1
 	store32(mem, uint64(uint32(t2))+12, uint32(v0))
-	t3 := m.Mfn541(v1, int32(572660), int32(6), int32(570787), int32(2), v0+int32(16), int32(30), int32(480803), int32(5), v0+int32(28), int32(30), int32(572666), int32(6), v2+int32(12), int32(104))
+	t3 := m.Mfn554(v1, int32(573164), int32(6), int32(571287), int32(2), v0+int32(16), int32(30), int32(481715), int32(5), v0+int32(28), int32(30), int32(573170), int32(6), v2+int32(12), int32(104))
 	v0 = t3
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1381(v0, v1 int32) int32 {
+func (m *Module) Mfn1403(v0, v1 int32) int32 {
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+4))
 	t1 := int32(load32(mem, uint64(uint32(v0))+8))
 	t2 := int32(load32(mem, uint64(uint32(v1))))
 	t3 := int32(load32(mem, uint64(uint32(v1))+4))
-	t4 := m.Mfn501(t0, t1, t2, t3)
+	t4 := m.Mfn514(t0, t1, t2, t3)
 	return t4
 }
-func (m *Module) Mfn1382(v0, v1 int32) int32 {
+func (m *Module) Mfn1404(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(32)
@@ -13630,7 +14703,7 @@ func (m *Module) Mfn1382(v0, v1 int32) int32 {
 			v5 = t4
 			t6 := int32(load32(mem, uint64(uint32(v5))+12))
 			v6 = t6
-			t7 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t5, int32(586948), int32(4))
+			t7 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t5, int32(587460), int32(4))
 			mem = m.Mmemory
 			if t7 != 0 {
 				goto l1
@@ -13642,12 +14715,12 @@ func (m *Module) Mfn1382(v0, v1 int32) int32 {
 						goto l2
 					}
 					v0 = int32(1)
-					t9 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158195), int32(1))
+					t9 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158419), int32(1))
 					mem = m.Mmemory
 					if t9 != 0 {
 						goto l1
 					}
-					t10 := m.Mfn599(v3, v1)
+					t10 := m.Mfn612(v3, v1)
 					mem = m.Mmemory
 					if t10 == 0 {
 						goto l3
@@ -13655,7 +14728,7 @@ func (m *Module) Mfn1382(v0, v1 int32) int32 {
 					goto l1
 				}
 			l2:
-				t11 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158196), int32(2))
+				t11 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158420), int32(2))
 				mem = m.Mmemory
 				if t11 != 0 {
 					goto l1
@@ -13664,24 +14737,24 @@ func (m *Module) Mfn1382(v0, v1 int32) int32 {
 				mem[uint64(uint32(v2))+15] = byte(i32(1))
 				store32(mem, uint64(uint32(v2))+4, uint32(v5))
 				store32(mem, uint64(uint32(v2)), uint32(v4))
-				store32(mem, uint64(uint32(v2))+20, uint32(158428))
+				store32(mem, uint64(uint32(v2))+20, uint32(158652))
 				t12 := int64(load64(mem, uint64(uint32(v1))+8))
 				store64(mem, uint64(uint32(v2))+24, uint64(t12))
 				store32(mem, uint64(uint32(v2))+8, uint32(v2+int32(15)))
 				store32(mem, uint64(uint32(v2))+16, uint32(v2))
-				t13 := m.Mfn599(v3, v2+int32(16))
+				t13 := m.Mfn612(v3, v2+int32(16))
 				mem = m.Mmemory
 				if t13 != 0 {
 					goto l1
 				}
-				t14 := m.Mfn520(v2, int32(576740), int32(2))
+				t14 := m.Mfn533(v2, int32(577252), int32(2))
 				mem = m.Mmemory
 				if t14 != 0 {
 					goto l1
 				}
 			}
 		l3:
-			t15 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158194), int32(1))
+			t15 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158418), int32(1))
 			mem = m.Mmemory
 			v0 = t15
 			goto l1
@@ -13690,14 +14763,14 @@ func (m *Module) Mfn1382(v0, v1 int32) int32 {
 		t16 := int32(load32(mem, uint64(uint32(v1))))
 		t17 := int32(load32(mem, uint64(uint32(v1))+4))
 		t18 := int32(load32(mem, uint64(uint32(t17))+12))
-		t19 := m.Mt0[uint(t18)].(func(int32, int32, int32) int32)(t16, int32(586944), int32(4))
+		t19 := m.Mt0[uint(t18)].(func(int32, int32, int32) int32)(t16, int32(587456), int32(4))
 		v0 = t19
 	}
 l1:
 	m.Mg0 = v2 + int32(32)
 	return v0
 }
-func (m *Module) Mfn1383(v0, v1 int32) int32 {
+func (m *Module) Mfn1405(v0, v1 int32) int32 {
 	var v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -13711,7 +14784,7 @@ func (m *Module) Mfn1383(v0, v1 int32) int32 {
 	t3 := int32(load32(mem, uint64(uint32(v1))))
 	t4 := int32(load32(mem, uint64(uint32(v1))+4))
 	t5 := int32(load32(mem, uint64(uint32(t4))+12))
-	t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(576738), int32(1))
+	t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(577250), int32(1))
 	mem = m.Mmemory
 	v5 = t6
 	mem[uint64(uint32(v2))+9] = byte(i32(0))
@@ -13725,7 +14798,7 @@ func (m *Module) Mfn1383(v0, v1 int32) int32 {
 			v1 = v4 * int32(112)
 		l1:
 			store32(mem, uint64(uint32(v2))+12, uint32(v3))
-			_ = m.Mfn533(v2+int32(4), v2+int32(12), int32(105))
+			_ = m.Mfn546(v2+int32(4), v2+int32(12), int32(105))
 			mem = m.Mmemory
 			v3 = v3 + int32(112)
 			v1 = v1 + int32(-112)
@@ -13749,14 +14822,14 @@ func (m *Module) Mfn1383(v0, v1 int32) int32 {
 		t10 := int32(load32(mem, uint64(uint32(v3))))
 		t11 := int32(load32(mem, uint64(uint32(v3))+4))
 		t12 := int32(load32(mem, uint64(uint32(t11))+12))
-		t13 := m.Mt0[uint(t12)].(func(int32, int32, int32) int32)(t10, int32(576744), int32(1))
+		t13 := m.Mt0[uint(t12)].(func(int32, int32, int32) int32)(t10, int32(577256), int32(1))
 		v0 = t13
 	}
 l3:
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1384(v0, v1 int32) int32 {
+func (m *Module) Mfn1406(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -13769,7 +14842,7 @@ func (m *Module) Mfn1384(v0, v1 int32) int32 {
 				goto l0
 			}
 			store32(mem, uint64(uint32(v2))+12, uint32(v0))
-			t2 := m.Mfn514(v1, int32(586948), int32(4), v2+int32(12), int32(105))
+			t2 := m.Mfn527(v1, int32(587460), int32(4), v2+int32(12), int32(105))
 			mem = m.Mmemory
 			v0 = t2
 			goto l1
@@ -13778,19 +14851,19 @@ func (m *Module) Mfn1384(v0, v1 int32) int32 {
 		t3 := int32(load32(mem, uint64(uint32(v1))))
 		t4 := int32(load32(mem, uint64(uint32(v1))+4))
 		t5 := int32(load32(mem, uint64(uint32(t4))+12))
-		t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(586944), int32(4))
+		t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(587456), int32(4))
 		v0 = t6
 	}
 l1:
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1385(v0, v1 int32) int32 {
+func (m *Module) Mfn1407(v0, v1 int32) int32 {
 	t0 := int32(load32(m.Mmemory, uint64(uint32(v0))))
-	t1 := m.Mfn603(t0, v1)
+	t1 := m.Mfn616(t0, v1)
 	return t1
 }
-func (m *Module) Mfn1386(v0, v1 int32) int32 {
+func (m *Module) Mfn1408(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(80)
@@ -13798,52 +14871,52 @@ func (m *Module) Mfn1386(v0, v1 int32) int32 {
 	mem := m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v0))))
 	v0 = t1
-	store32(mem, uint64(uint32(v2))+72, uint32(569572))
-	store32(mem, uint64(uint32(v2))+64, uint32(569628))
+	store32(mem, uint64(uint32(v2))+72, uint32(570072))
+	store32(mem, uint64(uint32(v2))+64, uint32(570128))
 	store32(mem, uint64(uint32(v2))+60, uint32(v0+int32(104)))
-	store32(mem, uint64(uint32(v2))+56, uint32(569380))
+	store32(mem, uint64(uint32(v2))+56, uint32(569880))
 	store32(mem, uint64(uint32(v2))+52, uint32(v0+int32(92)))
-	store32(mem, uint64(uint32(v2))+48, uint32(571604))
+	store32(mem, uint64(uint32(v2))+48, uint32(572108))
 	store32(mem, uint64(uint32(v2))+44, uint32(v0+int32(64)))
-	store32(mem, uint64(uint32(v2))+40, uint32(571604))
+	store32(mem, uint64(uint32(v2))+40, uint32(572108))
 	store32(mem, uint64(uint32(v2))+36, uint32(v0+int32(48)))
-	store32(mem, uint64(uint32(v2))+32, uint32(571604))
+	store32(mem, uint64(uint32(v2))+32, uint32(572108))
 	store32(mem, uint64(uint32(v2))+28, uint32(v0+int32(32)))
-	store32(mem, uint64(uint32(v2))+24, uint32(569556))
+	store32(mem, uint64(uint32(v2))+24, uint32(570056))
 	store32(mem, uint64(uint32(v2))+20, uint32(v0))
-	store32(mem, uint64(uint32(v2))+16, uint32(569612))
+	store32(mem, uint64(uint32(v2))+16, uint32(570112))
 	store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(106)))
-	store32(mem, uint64(uint32(v2))+8, uint32(569380))
+	store32(mem, uint64(uint32(v2))+8, uint32(569880))
 	store32(mem, uint64(uint32(v2))+4, uint32(v0+int32(80)))
 	store32(mem, uint64(uint32(v2))+76, uint32(v0+int32(16)))
 	store32(mem, uint64(uint32(v2))+68, uint32(v2+int32(76)))
-	t2 := m.Mfn544(v1, int32(571716), int32(6), int32(571644), int32(9), v2+int32(4), int32(9))
+	t2 := m.Mfn557(v1, int32(572220), int32(6), int32(572148), int32(9), v2+int32(4), int32(9))
 	v0 = t2
 	m.Mg0 = v2 + int32(80)
 	return v0
 }
-func (m *Module) Mfn1387(v0, v1 int32) int32 {
+func (m *Module) Mfn1409(v0, v1 int32) int32 {
 	var v2 int32
 	{
 		t0 := int32(load32(m.Mmemory, uint64(uint32(v1))+8))
 		v2 = t0
 		if v2&int32(0x2000000) != 0 {
 			t4 := int32(load16(m.Mmemory, uint64(uint32(v0))))
-			t5 := m.Mfn573(t4, v1)
+			t5 := m.Mfn586(t4, v1)
 			return t5
 		}
 		{
 			if v2&int32(0x4000000) != 0 {
 				t2 := int32(load16(m.Mmemory, uint64(uint32(v0))))
-				t3 := m.Mfn571(t2, v1)
+				t3 := m.Mfn584(t2, v1)
 				return t3
 			}
-			t1 := m.Mfn591(v0, v1)
+			t1 := m.Mfn604(v0, v1)
 			return t1
 		}
 	}
 }
-func (m *Module) Mfn1388(v0, v1 int32) int32 {
+func (m *Module) Mfn1410(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(32)
@@ -13863,7 +14936,7 @@ func (m *Module) Mfn1388(v0, v1 int32) int32 {
 			v5 = t3
 			t5 := int32(load32(mem, uint64(uint32(v5))+12))
 			v6 = t5
-			t6 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t4, int32(586948), int32(4))
+			t6 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t4, int32(587460), int32(4))
 			mem = m.Mmemory
 			if t6 != 0 {
 				goto l1
@@ -13875,12 +14948,12 @@ func (m *Module) Mfn1388(v0, v1 int32) int32 {
 						goto l2
 					}
 					v3 = int32(1)
-					t8 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158195), int32(1))
+					t8 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158419), int32(1))
 					mem = m.Mmemory
 					if t8 != 0 {
 						goto l1
 					}
-					t9 := m.Mfn599(v0, v1)
+					t9 := m.Mfn612(v0, v1)
 					mem = m.Mmemory
 					if t9 == 0 {
 						goto l3
@@ -13888,7 +14961,7 @@ func (m *Module) Mfn1388(v0, v1 int32) int32 {
 					goto l1
 				}
 			l2:
-				t10 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158196), int32(2))
+				t10 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158420), int32(2))
 				mem = m.Mmemory
 				if t10 != 0 {
 					goto l1
@@ -13897,24 +14970,24 @@ func (m *Module) Mfn1388(v0, v1 int32) int32 {
 				mem[uint64(uint32(v2))+15] = byte(i32(1))
 				store32(mem, uint64(uint32(v2))+4, uint32(v5))
 				store32(mem, uint64(uint32(v2)), uint32(v4))
-				store32(mem, uint64(uint32(v2))+20, uint32(158428))
+				store32(mem, uint64(uint32(v2))+20, uint32(158652))
 				t11 := int64(load64(mem, uint64(uint32(v1))+8))
 				store64(mem, uint64(uint32(v2))+24, uint64(t11))
 				store32(mem, uint64(uint32(v2))+8, uint32(v2+int32(15)))
 				store32(mem, uint64(uint32(v2))+16, uint32(v2))
-				t12 := m.Mfn599(v0, v2+int32(16))
+				t12 := m.Mfn612(v0, v2+int32(16))
 				mem = m.Mmemory
 				if t12 != 0 {
 					goto l1
 				}
-				t13 := m.Mfn520(v2, int32(576740), int32(2))
+				t13 := m.Mfn533(v2, int32(577252), int32(2))
 				mem = m.Mmemory
 				if t13 != 0 {
 					goto l1
 				}
 			}
 		l3:
-			t14 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158194), int32(1))
+			t14 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158418), int32(1))
 			mem = m.Mmemory
 			v3 = t14
 			goto l1
@@ -13923,14 +14996,14 @@ func (m *Module) Mfn1388(v0, v1 int32) int32 {
 		t15 := int32(load32(mem, uint64(uint32(v1))))
 		t16 := int32(load32(mem, uint64(uint32(v1))+4))
 		t17 := int32(load32(mem, uint64(uint32(t16))+12))
-		t18 := m.Mt0[uint(t17)].(func(int32, int32, int32) int32)(t15, int32(586944), int32(4))
+		t18 := m.Mt0[uint(t17)].(func(int32, int32, int32) int32)(t15, int32(587456), int32(4))
 		v3 = t18
 	}
 l1:
 	m.Mg0 = v2 + int32(32)
 	return v3
 }
-func (m *Module) Mfn1389(v0, v1 int32) int32 {
+func (m *Module) Mfn1411(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -13943,7 +15016,7 @@ func (m *Module) Mfn1389(v0, v1 int32) int32 {
 				goto l0
 			}
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(8)))
-			t2 := m.Mfn514(v1, int32(586948), int32(4), v2+int32(12), int32(102))
+			t2 := m.Mfn527(v1, int32(587460), int32(4), v2+int32(12), int32(102))
 			mem = m.Mmemory
 			v0 = t2
 			goto l1
@@ -13952,14 +15025,14 @@ func (m *Module) Mfn1389(v0, v1 int32) int32 {
 		t3 := int32(load32(mem, uint64(uint32(v1))))
 		t4 := int32(load32(mem, uint64(uint32(v1))+4))
 		t5 := int32(load32(mem, uint64(uint32(t4))+12))
-		t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(586944), int32(4))
+		t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(587456), int32(4))
 		v0 = t6
 	}
 l1:
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1390(v0, v1 int32) int32 {
+func (m *Module) Mfn1412(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -13969,12 +15042,12 @@ func (m *Module) Mfn1390(v0, v1 int32) int32 {
 	t2 := v2
 	v0 = t1
 	store32(mem, uint64(uint32(t2))+12, uint32(v0+int32(8)))
-	t3 := m.Mfn541(v1, int32(570669), int32(12), int32(568481), int32(5), v0, int32(98), int32(570681), int32(6), v0+int32(16), int32(106), int32(459414), int32(10), v2+int32(12), int32(102))
+	t3 := m.Mfn554(v1, int32(571169), int32(12), int32(568981), int32(5), v0, int32(98), int32(571181), int32(6), v0+int32(16), int32(106), int32(459950), int32(10), v2+int32(12), int32(102))
 	v0 = t3
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1392(v0, v1 int32) int32 {
+func (m *Module) Mfn1414(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(144)
@@ -13982,45 +15055,45 @@ func (m *Module) Mfn1392(v0, v1 int32) int32 {
 	mem := m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v0))))
 	v0 = t1
-	store32(mem, uint64(uint32(v2))+136, uint32(573052))
-	store32(mem, uint64(uint32(v2))+128, uint32(573036))
+	store32(mem, uint64(uint32(v2))+136, uint32(573556))
+	store32(mem, uint64(uint32(v2))+128, uint32(573540))
 	store32(mem, uint64(uint32(v2))+124, uint32(v0+int32(8)))
-	store32(mem, uint64(uint32(v2))+120, uint32(573020))
+	store32(mem, uint64(uint32(v2))+120, uint32(573524))
 	store32(mem, uint64(uint32(v2))+116, uint32(v0+int32(116)))
-	store32(mem, uint64(uint32(v2))+112, uint32(573004))
+	store32(mem, uint64(uint32(v2))+112, uint32(573508))
 	store32(mem, uint64(uint32(v2))+108, uint32(v0+int32(96)))
-	store32(mem, uint64(uint32(v2))+104, uint32(569612))
+	store32(mem, uint64(uint32(v2))+104, uint32(570112))
 	store32(mem, uint64(uint32(v2))+100, uint32(v0+int32(127)))
-	store32(mem, uint64(uint32(v2))+96, uint32(569612))
+	store32(mem, uint64(uint32(v2))+96, uint32(570112))
 	store32(mem, uint64(uint32(v2))+92, uint32(v0+int32(126)))
-	store32(mem, uint64(uint32(v2))+88, uint32(569612))
+	store32(mem, uint64(uint32(v2))+88, uint32(570112))
 	store32(mem, uint64(uint32(v2))+84, uint32(v0+int32(125)))
-	store32(mem, uint64(uint32(v2))+80, uint32(572988))
+	store32(mem, uint64(uint32(v2))+80, uint32(573492))
 	store32(mem, uint64(uint32(v2))+76, uint32(v0+int32(112)))
-	store32(mem, uint64(uint32(v2))+72, uint32(569612))
+	store32(mem, uint64(uint32(v2))+72, uint32(570112))
 	store32(mem, uint64(uint32(v2))+68, uint32(v0+int32(124)))
-	store32(mem, uint64(uint32(v2))+64, uint32(572972))
+	store32(mem, uint64(uint32(v2))+64, uint32(573476))
 	store32(mem, uint64(uint32(v2))+60, uint32(v0+int32(108)))
-	store32(mem, uint64(uint32(v2))+56, uint32(572956))
+	store32(mem, uint64(uint32(v2))+56, uint32(573460))
 	store32(mem, uint64(uint32(v2))+52, uint32(v0+int32(104)))
-	store32(mem, uint64(uint32(v2))+48, uint32(569396))
+	store32(mem, uint64(uint32(v2))+48, uint32(569896))
 	store32(mem, uint64(uint32(v2))+44, uint32(v0+int32(88)))
-	store32(mem, uint64(uint32(v2))+40, uint32(571372))
+	store32(mem, uint64(uint32(v2))+40, uint32(571876))
 	store32(mem, uint64(uint32(v2))+36, uint32(v0+int32(40)))
-	store32(mem, uint64(uint32(v2))+32, uint32(569396))
+	store32(mem, uint64(uint32(v2))+32, uint32(569896))
 	store32(mem, uint64(uint32(v2))+28, uint32(v0+int32(80)))
-	store32(mem, uint64(uint32(v2))+24, uint32(569492))
+	store32(mem, uint64(uint32(v2))+24, uint32(569992))
 	store32(mem, uint64(uint32(v2))+20, uint32(v0+int32(48)))
-	store32(mem, uint64(uint32(v2))+16, uint32(571372))
+	store32(mem, uint64(uint32(v2))+16, uint32(571876))
 	store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(32)))
 	store32(mem, uint64(uint32(v2))+140, uint32(v0+int32(120)))
 	store32(mem, uint64(uint32(v2))+132, uint32(v2+int32(140)))
-	t2 := m.Mfn544(v1, int32(573284), int32(5), int32(573156), int32(16), v2+int32(12), int32(16))
+	t2 := m.Mfn557(v1, int32(573788), int32(5), int32(573660), int32(16), v2+int32(12), int32(16))
 	v0 = t2
 	m.Mg0 = v2 + int32(144)
 	return v0
 }
-func (m *Module) Mfn1391(v0, v1 int32) int32 {
+func (m *Module) Mfn1413(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	var v7 int64
 	t0 := m.Mg0
@@ -14052,19 +15125,19 @@ func (m *Module) Mfn1391(v0, v1 int32) int32 {
 				goto l1
 			}
 			v0 = int32(1)
-			t8 := m.Mt0[uint(v5)].(func(int32, int32, int32) int32)(v4, int32(158195), int32(1))
+			t8 := m.Mt0[uint(v5)].(func(int32, int32, int32) int32)(v4, int32(158419), int32(1))
 			mem = m.Mmemory
 			if t8 != 0 {
 				goto l0
 			}
-			t9 := m.Mfn1392(v3, v1)
+			t9 := m.Mfn1414(v3, v1)
 			mem = m.Mmemory
 			v0 = t9
 			goto l0
 		}
 	l1:
 		v0 = int32(1)
-		t10 := m.Mt0[uint(v5)].(func(int32, int32, int32) int32)(v4, int32(158196), int32(2))
+		t10 := m.Mt0[uint(v5)].(func(int32, int32, int32) int32)(v4, int32(158420), int32(2))
 		mem = m.Mmemory
 		if t10 != 0 {
 			goto l0
@@ -14074,12 +15147,12 @@ func (m *Module) Mfn1391(v0, v1 int32) int32 {
 		v0 = int32(1)
 		mem[uint64(uint32(v2))+31] = byte(i32(1))
 		store64(mem, uint64(uint32(v2))+16, uint64(v7))
-		store32(mem, uint64(uint32(v2))+36, uint32(158428))
+		store32(mem, uint64(uint32(v2))+36, uint32(158652))
 		t12 := int64(load64(mem, uint64(uint32(v1))+8))
 		store64(mem, uint64(uint32(v2))+40, uint64(t12))
 		store32(mem, uint64(uint32(v2))+24, uint32(v2+int32(31)))
 		store32(mem, uint64(uint32(v2))+32, uint32(v2+int32(16)))
-		t13 := m.Mfn1392(v3, v2+int32(32))
+		t13 := m.Mfn1414(v3, v2+int32(32))
 		mem = m.Mmemory
 		if t13 != 0 {
 			goto l0
@@ -14087,20 +15160,20 @@ func (m *Module) Mfn1391(v0, v1 int32) int32 {
 		t14 := int32(load32(mem, uint64(uint32(v2))+32))
 		t15 := int32(load32(mem, uint64(uint32(v2))+36))
 		t16 := int32(load32(mem, uint64(uint32(t15))+12))
-		t17 := m.Mt0[uint(t16)].(func(int32, int32, int32) int32)(t14, int32(576740), int32(2))
+		t17 := m.Mt0[uint(t16)].(func(int32, int32, int32) int32)(t14, int32(577252), int32(2))
 		mem = m.Mmemory
 		v0 = t17
 	}
 l0:
 	store32(mem, uint64(uint32(v2)), uint32(1))
 	mem[uint64(uint32(v2))+8] = byte(v0)
-	t18 := m.Mfn515(v2, v2+int32(12), int32(107))
-	t19 := m.Mfn518(t18)
+	t18 := m.Mfn528(v2, v2+int32(12), int32(107))
+	t19 := m.Mfn531(t18)
 	v1 = t19
 	m.Mg0 = v2 + int32(48)
 	return v1
 }
-func (m *Module) Mfn1393(v0, v1 int32) int32 {
+func (m *Module) Mfn1415(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(48)
@@ -14115,7 +15188,7 @@ func (m *Module) Mfn1393(v0, v1 int32) int32 {
 				goto l0
 			}
 			store32(mem, uint64(uint32(v2))+28, uint32(v3+int32(8)))
-			t3 := m.Mfn514(v1, int32(574182), int32(3), v2+int32(28), int32(69))
+			t3 := m.Mfn527(v1, int32(574694), int32(3), v2+int32(28), int32(69))
 			mem = m.Mmemory
 			v0 = t3
 			goto l1
@@ -14129,7 +15202,7 @@ func (m *Module) Mfn1393(v0, v1 int32) int32 {
 		v5 = t5
 		t7 := int32(load32(mem, uint64(uint32(v5))+12))
 		v6 = t7
-		t8 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t6, int32(574180), int32(2))
+		t8 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t6, int32(574692), int32(2))
 		mem = m.Mmemory
 		if t8 != 0 {
 			goto l1
@@ -14141,13 +15214,13 @@ func (m *Module) Mfn1393(v0, v1 int32) int32 {
 					goto l2
 				}
 				v0 = int32(1)
-				t10 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158195), int32(1))
+				t10 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158419), int32(1))
 				mem = m.Mmemory
 				if t10 != 0 {
 					goto l1
 				}
 				store32(mem, uint64(uint32(v2))+28, uint32(v3))
-				t11 := m.Mfn540(v1, int32(569815), int32(10), int32(569825), int32(5), v3+int32(16), int32(53), int32(569670), int32(5), v2+int32(28), int32(83))
+				t11 := m.Mfn553(v1, int32(570315), int32(10), int32(570325), int32(5), v3+int32(16), int32(53), int32(570170), int32(5), v2+int32(28), int32(83))
 				mem = m.Mmemory
 				if t11 == 0 {
 					goto l3
@@ -14155,7 +15228,7 @@ func (m *Module) Mfn1393(v0, v1 int32) int32 {
 				goto l1
 			}
 		l2:
-			t12 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158196), int32(2))
+			t12 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158420), int32(2))
 			mem = m.Mmemory
 			if t12 != 0 {
 				goto l1
@@ -14164,13 +15237,13 @@ func (m *Module) Mfn1393(v0, v1 int32) int32 {
 			mem[uint64(uint32(v2))+27] = byte(i32(1))
 			store32(mem, uint64(uint32(v2))+16, uint32(v5))
 			store32(mem, uint64(uint32(v2))+12, uint32(v4))
-			store32(mem, uint64(uint32(v2))+32, uint32(158428))
+			store32(mem, uint64(uint32(v2))+32, uint32(158652))
 			t13 := int64(load64(mem, uint64(uint32(v1))+8))
 			store64(mem, uint64(uint32(v2))+36, uint64(t13))
 			store32(mem, uint64(uint32(v2))+20, uint32(v2+int32(27)))
 			store32(mem, uint64(uint32(v2))+28, uint32(v2+int32(12)))
 			store32(mem, uint64(uint32(v2))+44, uint32(v3))
-			t14 := m.Mfn540(v2+int32(28), int32(569815), int32(10), int32(569825), int32(5), v3+int32(16), int32(53), int32(569670), int32(5), v2+int32(44), int32(83))
+			t14 := m.Mfn553(v2+int32(28), int32(570315), int32(10), int32(570325), int32(5), v3+int32(16), int32(53), int32(570170), int32(5), v2+int32(44), int32(83))
 			mem = m.Mmemory
 			if t14 != 0 {
 				goto l1
@@ -14178,7 +15251,7 @@ func (m *Module) Mfn1393(v0, v1 int32) int32 {
 			t15 := int32(load32(mem, uint64(uint32(v2))+28))
 			t16 := int32(load32(mem, uint64(uint32(v2))+32))
 			t17 := int32(load32(mem, uint64(uint32(t16))+12))
-			t18 := m.Mt0[uint(t17)].(func(int32, int32, int32) int32)(t15, int32(576740), int32(2))
+			t18 := m.Mt0[uint(t17)].(func(int32, int32, int32) int32)(t15, int32(577252), int32(2))
 			mem = m.Mmemory
 			if t18 != 0 {
 				goto l1
@@ -14188,19 +15261,19 @@ func (m *Module) Mfn1393(v0, v1 int32) int32 {
 		t19 := int32(load32(mem, uint64(uint32(v1))))
 		t20 := int32(load32(mem, uint64(uint32(v1))+4))
 		t21 := int32(load32(mem, uint64(uint32(t20))+12))
-		t22 := m.Mt0[uint(t21)].(func(int32, int32, int32) int32)(t19, int32(158194), int32(1))
+		t22 := m.Mt0[uint(t21)].(func(int32, int32, int32) int32)(t19, int32(158418), int32(1))
 		v0 = t22
 	}
 l1:
 	m.Mg0 = v2 + int32(48)
 	return v0
 }
-func (m *Module) Mfn1394(v0, v1 int32) int32 {
+func (m *Module) Mfn1416(v0, v1 int32) int32 {
 	t0 := int32(load32(m.Mmemory, uint64(uint32(v0))))
-	t1 := m.Mfn1392(t0, v1)
+	t1 := m.Mfn1414(t0, v1)
 	return t1
 }
-func (m *Module) Mfn1396(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn1418(v0, v1, v2 int32) int32 {
 	var v3, v4, v5, v6, v7, v8, v9 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(32)
@@ -14210,7 +15283,7 @@ func (m *Module) Mfn1396(v0, v1, v2 int32) int32 {
 	t1 := int32(load32(mem, uint64(uint32(v2))))
 	t2 := int32(load32(mem, uint64(uint32(v2))+4))
 	t3 := int32(load32(mem, uint64(uint32(t2))+12))
-	t4 := m.Mt0[uint(t3)].(func(int32, int32, int32) int32)(t1, int32(576738), int32(1))
+	t4 := m.Mt0[uint(t3)].(func(int32, int32, int32) int32)(t1, int32(577250), int32(1))
 	mem = m.Mmemory
 	v5 = t4
 	if v1 == 0 {
@@ -14241,7 +15314,7 @@ l7:
 						}
 						v5 = int32(1)
 						t8 := int32(load32(mem, uint64(uint32(v8))+12))
-						t9 := m.Mt0[uint(t8)].(func(int32, int32, int32) int32)(v9, int32(576736), int32(1))
+						t9 := m.Mt0[uint(t8)].(func(int32, int32, int32) int32)(v9, int32(577248), int32(1))
 						mem = m.Mmemory
 						if t9 != 0 {
 							goto l1
@@ -14255,19 +15328,19 @@ l7:
 					mem[uint64(uint32(v3))+15] = byte(i32(1))
 					store32(mem, uint64(uint32(v3))+4, uint32(v8))
 					store32(mem, uint64(uint32(v3)), uint32(v9))
-					store32(mem, uint64(uint32(v3))+20, uint32(158428))
+					store32(mem, uint64(uint32(v3))+20, uint32(158652))
 					t12 := int64(load64(mem, uint64(uint32(v2))+8))
 					store64(mem, uint64(uint32(v3))+24, uint64(t12))
 					store32(mem, uint64(uint32(v3))+8, uint32(v3+int32(15)))
 					store32(mem, uint64(uint32(v3))+16, uint32(v3))
 					{
-						t13 := m.Mfn1392(v0, v3+int32(16))
+						t13 := m.Mfn1414(v0, v3+int32(16))
 						mem = m.Mmemory
 						if t13 == 0 {
 							t14 := int32(load32(mem, uint64(uint32(v3))+16))
 							t15 := int32(load32(mem, uint64(uint32(v3))+20))
 							t16 := int32(load32(mem, uint64(uint32(t15))+12))
-							t17 := m.Mt0[uint(t16)].(func(int32, int32, int32) int32)(t14, int32(576740), int32(2))
+							t17 := m.Mt0[uint(t16)].(func(int32, int32, int32) int32)(t14, int32(577252), int32(2))
 							mem = m.Mmemory
 							v5 = t17
 							goto l1
@@ -14286,14 +15359,14 @@ l7:
 			t18 := int32(load32(mem, uint64(uint32(v2))))
 			t19 := int32(load32(mem, uint64(uint32(v2))+4))
 			t20 := int32(load32(mem, uint64(uint32(t19))+12))
-			t21 := m.Mt0[uint(t20)].(func(int32, int32, int32) int32)(t18, int32(458573), int32(2))
+			t21 := m.Mt0[uint(t20)].(func(int32, int32, int32) int32)(t18, int32(459109), int32(2))
 			mem = m.Mmemory
 			if t21 != 0 {
 				goto l1
 			}
 		}
 	l4:
-		t22 := m.Mfn1392(v0, v2)
+		t22 := m.Mfn1414(v0, v2)
 		mem = m.Mmemory
 		v5 = t22
 	}
@@ -14311,14 +15384,14 @@ l0:
 		t23 := int32(load32(mem, uint64(uint32(v2))))
 		t24 := int32(load32(mem, uint64(uint32(v2))+4))
 		t25 := int32(load32(mem, uint64(uint32(t24))+12))
-		t26 := m.Mt0[uint(t25)].(func(int32, int32, int32) int32)(t23, int32(576744), int32(1))
+		t26 := m.Mt0[uint(t25)].(func(int32, int32, int32) int32)(t23, int32(577256), int32(1))
 		v4 = t26
 	}
 l8:
 	m.Mg0 = v3 + int32(32)
 	return v4
 }
-func (m *Module) Mfn1395(v0, v1 int32) int32 {
+func (m *Module) Mfn1417(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(32)
@@ -14340,7 +15413,7 @@ func (m *Module) Mfn1395(v0, v1 int32) int32 {
 			v5 = t4
 			t6 := int32(load32(mem, uint64(uint32(v5))+12))
 			v6 = t6
-			t7 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t5, int32(586948), int32(4))
+			t7 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t5, int32(587460), int32(4))
 			mem = m.Mmemory
 			if t7 != 0 {
 				goto l1
@@ -14352,7 +15425,7 @@ func (m *Module) Mfn1395(v0, v1 int32) int32 {
 						goto l2
 					}
 					v0 = int32(1)
-					t9 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158195), int32(1))
+					t9 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158419), int32(1))
 					mem = m.Mmemory
 					if t9 != 0 {
 						goto l1
@@ -14361,7 +15434,7 @@ func (m *Module) Mfn1395(v0, v1 int32) int32 {
 					v3 = t10
 					t11 := int32(load32(mem, uint64(uint32(v3))+12))
 					t12 := int32(load32(mem, uint64(uint32(v3))+16))
-					t13 := m.Mfn1396(t11, t12, v1)
+					t13 := m.Mfn1418(t11, t12, v1)
 					mem = m.Mmemory
 					if t13 != 0 {
 						goto l1
@@ -14374,7 +15447,7 @@ func (m *Module) Mfn1395(v0, v1 int32) int32 {
 					goto l3
 				}
 			l2:
-				t17 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158196), int32(2))
+				t17 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158420), int32(2))
 				mem = m.Mmemory
 				if t17 != 0 {
 					goto l1
@@ -14383,7 +15456,7 @@ func (m *Module) Mfn1395(v0, v1 int32) int32 {
 				mem[uint64(uint32(v2))+15] = byte(i32(1))
 				store32(mem, uint64(uint32(v2))+4, uint32(v5))
 				store32(mem, uint64(uint32(v2)), uint32(v4))
-				store32(mem, uint64(uint32(v2))+20, uint32(158428))
+				store32(mem, uint64(uint32(v2))+20, uint32(158652))
 				t18 := int64(load64(mem, uint64(uint32(v1))+8))
 				store64(mem, uint64(uint32(v2))+24, uint64(t18))
 				store32(mem, uint64(uint32(v2))+8, uint32(v2+int32(15)))
@@ -14392,7 +15465,7 @@ func (m *Module) Mfn1395(v0, v1 int32) int32 {
 				v1 = t19
 				t20 := int32(load32(mem, uint64(uint32(v1))+12))
 				t21 := int32(load32(mem, uint64(uint32(v1))+16))
-				t22 := m.Mfn1396(t20, t21, v2+int32(16))
+				t22 := m.Mfn1418(t20, t21, v2+int32(16))
 				mem = m.Mmemory
 				if t22 != 0 {
 					goto l1
@@ -14400,14 +15473,14 @@ func (m *Module) Mfn1395(v0, v1 int32) int32 {
 				t23 := int32(load32(mem, uint64(uint32(v2))+16))
 				t24 := int32(load32(mem, uint64(uint32(v2))+20))
 				t25 := int32(load32(mem, uint64(uint32(t24))+12))
-				t26 := m.Mt0[uint(t25)].(func(int32, int32, int32) int32)(t23, int32(576740), int32(2))
+				t26 := m.Mt0[uint(t25)].(func(int32, int32, int32) int32)(t23, int32(577252), int32(2))
 				mem = m.Mmemory
 				if t26 != 0 {
 					goto l1
 				}
 			}
 		l3:
-			t27 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158194), int32(1))
+			t27 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158418), int32(1))
 			mem = m.Mmemory
 			v0 = t27
 			goto l1
@@ -14416,21 +15489,21 @@ func (m *Module) Mfn1395(v0, v1 int32) int32 {
 		t28 := int32(load32(mem, uint64(uint32(v1))))
 		t29 := int32(load32(mem, uint64(uint32(v1))+4))
 		t30 := int32(load32(mem, uint64(uint32(t29))+12))
-		t31 := m.Mt0[uint(t30)].(func(int32, int32, int32) int32)(t28, int32(586944), int32(4))
+		t31 := m.Mt0[uint(t30)].(func(int32, int32, int32) int32)(t28, int32(587456), int32(4))
 		v0 = t31
 	}
 l1:
 	m.Mg0 = v2 + int32(32)
 	return v0
 }
-func (m *Module) Mfn1397(v0, v1 int32) int32 {
+func (m *Module) Mfn1419(v0, v1 int32) int32 {
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+4))
 	t1 := int32(load32(mem, uint64(uint32(v0))+8))
-	t2 := m.Mfn1396(t0, t1, v1)
+	t2 := m.Mfn1418(t0, t1, v1)
 	return t2
 }
-func (m *Module) Mfn1398(v0, v1 int32) int32 {
+func (m *Module) Mfn1420(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(48)
@@ -14450,7 +15523,7 @@ func (m *Module) Mfn1398(v0, v1 int32) int32 {
 			v5 = t3
 			t5 := int32(load32(mem, uint64(uint32(v5))+12))
 			v6 = t5
-			t6 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t4, int32(586948), int32(4))
+			t6 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t4, int32(587460), int32(4))
 			mem = m.Mmemory
 			if t6 != 0 {
 				goto l1
@@ -14462,13 +15535,13 @@ func (m *Module) Mfn1398(v0, v1 int32) int32 {
 						goto l2
 					}
 					v3 = int32(1)
-					t8 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158195), int32(1))
+					t8 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158419), int32(1))
 					mem = m.Mmemory
 					if t8 != 0 {
 						goto l1
 					}
 					store32(mem, uint64(uint32(v2))+28, uint32(v0))
-					t9 := m.Mfn540(v1, int32(570744), int32(8), int32(570752), int32(8), v0+int32(8), int32(29), int32(569670), int32(5), v2+int32(28), int32(88))
+					t9 := m.Mfn553(v1, int32(571244), int32(8), int32(571252), int32(8), v0+int32(8), int32(29), int32(570170), int32(5), v2+int32(28), int32(88))
 					mem = m.Mmemory
 					if t9 != 0 {
 						goto l1
@@ -14481,7 +15554,7 @@ func (m *Module) Mfn1398(v0, v1 int32) int32 {
 					goto l3
 				}
 			l2:
-				t13 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158196), int32(2))
+				t13 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158420), int32(2))
 				mem = m.Mmemory
 				if t13 != 0 {
 					goto l1
@@ -14490,13 +15563,13 @@ func (m *Module) Mfn1398(v0, v1 int32) int32 {
 				mem[uint64(uint32(v2))+27] = byte(i32(1))
 				store32(mem, uint64(uint32(v2))+16, uint32(v5))
 				store32(mem, uint64(uint32(v2))+12, uint32(v4))
-				store32(mem, uint64(uint32(v2))+32, uint32(158428))
+				store32(mem, uint64(uint32(v2))+32, uint32(158652))
 				t14 := int64(load64(mem, uint64(uint32(v1))+8))
 				store64(mem, uint64(uint32(v2))+36, uint64(t14))
 				store32(mem, uint64(uint32(v2))+20, uint32(v2+int32(27)))
 				store32(mem, uint64(uint32(v2))+28, uint32(v2+int32(12)))
 				store32(mem, uint64(uint32(v2))+44, uint32(v0))
-				t15 := m.Mfn540(v2+int32(28), int32(570744), int32(8), int32(570752), int32(8), v0+int32(8), int32(29), int32(569670), int32(5), v2+int32(44), int32(88))
+				t15 := m.Mfn553(v2+int32(28), int32(571244), int32(8), int32(571252), int32(8), v0+int32(8), int32(29), int32(570170), int32(5), v2+int32(44), int32(88))
 				mem = m.Mmemory
 				if t15 != 0 {
 					goto l1
@@ -14504,14 +15577,14 @@ func (m *Module) Mfn1398(v0, v1 int32) int32 {
 				t16 := int32(load32(mem, uint64(uint32(v2))+28))
 				t17 := int32(load32(mem, uint64(uint32(v2))+32))
 				t18 := int32(load32(mem, uint64(uint32(t17))+12))
-				t19 := m.Mt0[uint(t18)].(func(int32, int32, int32) int32)(t16, int32(576740), int32(2))
+				t19 := m.Mt0[uint(t18)].(func(int32, int32, int32) int32)(t16, int32(577252), int32(2))
 				mem = m.Mmemory
 				if t19 != 0 {
 					goto l1
 				}
 			}
 		l3:
-			t20 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158194), int32(1))
+			t20 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158418), int32(1))
 			mem = m.Mmemory
 			v3 = t20
 			goto l1
@@ -14520,14 +15593,14 @@ func (m *Module) Mfn1398(v0, v1 int32) int32 {
 		t21 := int32(load32(mem, uint64(uint32(v1))))
 		t22 := int32(load32(mem, uint64(uint32(v1))+4))
 		t23 := int32(load32(mem, uint64(uint32(t22))+12))
-		t24 := m.Mt0[uint(t23)].(func(int32, int32, int32) int32)(t21, int32(586944), int32(4))
+		t24 := m.Mt0[uint(t23)].(func(int32, int32, int32) int32)(t21, int32(587456), int32(4))
 		v3 = t24
 	}
 l1:
 	m.Mg0 = v2 + int32(48)
 	return v3
 }
-func (m *Module) Mfn1399(v0, v1 int32) int32 {
+func (m *Module) Mfn1421(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -14540,7 +15613,7 @@ func (m *Module) Mfn1399(v0, v1 int32) int32 {
 				goto l0
 			}
 			store32(mem, uint64(uint32(v2))+12, uint32(v0))
-			t2 := m.Mfn514(v1, int32(586948), int32(4), v2+int32(12), int32(108))
+			t2 := m.Mfn527(v1, int32(587460), int32(4), v2+int32(12), int32(108))
 			mem = m.Mmemory
 			v0 = t2
 			goto l1
@@ -14549,14 +15622,14 @@ func (m *Module) Mfn1399(v0, v1 int32) int32 {
 		t3 := int32(load32(mem, uint64(uint32(v1))))
 		t4 := int32(load32(mem, uint64(uint32(v1))+4))
 		t5 := int32(load32(mem, uint64(uint32(t4))+12))
-		t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(586944), int32(4))
+		t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(587456), int32(4))
 		v0 = t6
 	}
 l1:
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1400(v0, v1 int32) int32 {
+func (m *Module) Mfn1422(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -14567,28 +15640,28 @@ func (m *Module) Mfn1400(v0, v1 int32) int32 {
 	t3 := v2
 	v0 = t2
 	store32(mem, uint64(uint32(t3))+12, uint32(v0+int32(40)))
-	t4 := m.Mfn540(v1, int32(570760), int32(10), int32(570575), int32(5), v0+int32(8), int32(87), int32(570770), int32(11), v2+int32(12), int32(109))
+	t4 := m.Mfn553(v1, int32(571260), int32(10), int32(571075), int32(5), v0+int32(8), int32(87), int32(571270), int32(11), v2+int32(12), int32(109))
 	v0 = t4
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1401(v0, v1 int32) int32 {
+func (m *Module) Mfn1423(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
 	m.Mg0 = v2
 	store32(m.Mmemory, uint64(uint32(v2))+12, uint32(v0))
-	t1 := m.Mfn541(v1, int32(570568), int32(7), int32(568481), int32(5), v0+int32(16), int32(98), int32(569660), int32(4), v0+int32(24), int32(110), int32(571748), int32(5), v2+int32(12), int32(104))
+	t1 := m.Mfn554(v1, int32(571068), int32(7), int32(568981), int32(5), v0+int32(16), int32(98), int32(570160), int32(4), v0+int32(24), int32(110), int32(572252), int32(5), v2+int32(12), int32(104))
 	v0 = t1
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1402(v0, v1 int32) int32 {
+func (m *Module) Mfn1424(v0, v1 int32) int32 {
 	t0 := int32(load32(m.Mmemory, uint64(uint32(v0))))
-	t1 := m.Mfn592(t0, v1)
+	t1 := m.Mfn605(t0, v1)
 	return t1
 }
-func (m *Module) Mfn1403(v0 int32) {
+func (m *Module) Mfn1425(v0 int32) {
 	var v1, v2 int32
 	mem := m.Mmemory
 	{
@@ -14608,7 +15681,7 @@ func (m *Module) Mfn1403(v0 int32) {
 		m.Mfn52(v1, t3)
 	}
 }
-func (m *Module) Mfn1404(v0, v1 int32) int32 {
+func (m *Module) Mfn1426(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -14629,7 +15702,7 @@ func (m *Module) Mfn1404(v0, v1 int32) int32 {
 			v6 = t3
 			t5 := int32(load32(mem, uint64(uint32(v6))+12))
 			v7 = t5
-			t6 := m.Mt0[uint(v7)].(func(int32, int32, int32) int32)(t4, int32(586948), int32(4))
+			t6 := m.Mt0[uint(v7)].(func(int32, int32, int32) int32)(t4, int32(587460), int32(4))
 			mem = m.Mmemory
 			if t6 != 0 {
 				goto l1
@@ -14641,13 +15714,13 @@ func (m *Module) Mfn1404(v0, v1 int32) int32 {
 						goto l2
 					}
 					v4 = int32(1)
-					t8 := m.Mt0[uint(v7)].(func(int32, int32, int32) int32)(v5, int32(158195), int32(1))
+					t8 := m.Mt0[uint(v7)].(func(int32, int32, int32) int32)(v5, int32(158419), int32(1))
 					mem = m.Mmemory
 					if t8 != 0 {
 						goto l1
 					}
 					t9 := int32(load32(mem, uint64(uint32(v0))+4))
-					t10 := m.Mfn501(v3+int32(8), t9, v5, v6)
+					t10 := m.Mfn514(v3+int32(8), t9, v5, v6)
 					mem = m.Mmemory
 					if t10 == 0 {
 						goto l3
@@ -14655,7 +15728,7 @@ func (m *Module) Mfn1404(v0, v1 int32) int32 {
 					goto l1
 				}
 			l2:
-				t11 := m.Mt0[uint(v7)].(func(int32, int32, int32) int32)(v5, int32(158196), int32(2))
+				t11 := m.Mt0[uint(v7)].(func(int32, int32, int32) int32)(v5, int32(158420), int32(2))
 				mem = m.Mmemory
 				if t11 != 0 {
 					goto l1
@@ -14666,19 +15739,19 @@ func (m *Module) Mfn1404(v0, v1 int32) int32 {
 				mem[uint64(uint32(v2))+15] = byte(i32(1))
 				store32(mem, uint64(uint32(v2))+8, uint32(v2+int32(15)))
 				t12 := int32(load32(mem, uint64(uint32(v0))+4))
-				t13 := m.Mfn501(v3+int32(8), t12, v2, int32(158428))
+				t13 := m.Mfn514(v3+int32(8), t12, v2, int32(158652))
 				mem = m.Mmemory
 				if t13 != 0 {
 					goto l1
 				}
-				t14 := m.Mfn520(v2, int32(576740), int32(2))
+				t14 := m.Mfn533(v2, int32(577252), int32(2))
 				mem = m.Mmemory
 				if t14 != 0 {
 					goto l1
 				}
 			}
 		l3:
-			t15 := m.Mt0[uint(v7)].(func(int32, int32, int32) int32)(v5, int32(158194), int32(1))
+			t15 := m.Mt0[uint(v7)].(func(int32, int32, int32) int32)(v5, int32(158418), int32(1))
 			mem = m.Mmemory
 			v4 = t15
 			goto l1
@@ -14687,14 +15760,14 @@ func (m *Module) Mfn1404(v0, v1 int32) int32 {
 		t16 := int32(load32(mem, uint64(uint32(v1))))
 		t17 := int32(load32(mem, uint64(uint32(v1))+4))
 		t18 := int32(load32(mem, uint64(uint32(t17))+12))
-		t19 := m.Mt0[uint(t18)].(func(int32, int32, int32) int32)(t16, int32(586944), int32(4))
+		t19 := m.Mt0[uint(t18)].(func(int32, int32, int32) int32)(t16, int32(587456), int32(4))
 		v4 = t19
 	}
 l1:
 	m.Mg0 = v2 + int32(16)
 	return v4
 }
-func (m *Module) Mfn1405(v0, v1 int32) int32 {
+func (m *Module) Mfn1427(v0, v1 int32) int32 {
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	v0 = t0
@@ -14702,10 +15775,10 @@ func (m *Module) Mfn1405(v0, v1 int32) int32 {
 	t2 := int32(load32(mem, uint64(uint32(v0))+4))
 	t3 := int32(load32(mem, uint64(uint32(v1))))
 	t4 := int32(load32(mem, uint64(uint32(v1))+4))
-	t5 := m.Mfn501(t1+int32(8), t2, t3, t4)
+	t5 := m.Mfn514(t1+int32(8), t2, t3, t4)
 	return t5
 }
-func (m *Module) Mfn1406(v0 int32) {
+func (m *Module) Mfn1428(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
@@ -14721,10 +15794,10 @@ func (m *Module) Mfn1406(v0 int32) {
 		if v1 != int32(1) {
 			return
 		}
-		m.Mfn698(v0)
+		m.Mfn710(v0)
 	}
 }
-func (m *Module) Mfn1407(v0, v1 int32) int32 {
+func (m *Module) Mfn1429(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -14737,7 +15810,7 @@ func (m *Module) Mfn1407(v0, v1 int32) int32 {
 				goto l0
 			}
 			store32(mem, uint64(uint32(v2))+12, uint32(v0))
-			t2 := m.Mfn514(v1, int32(586948), int32(4), v2+int32(12), int32(111))
+			t2 := m.Mfn527(v1, int32(587460), int32(4), v2+int32(12), int32(111))
 			mem = m.Mmemory
 			v0 = t2
 			goto l1
@@ -14746,14 +15819,14 @@ func (m *Module) Mfn1407(v0, v1 int32) int32 {
 		t3 := int32(load32(mem, uint64(uint32(v1))))
 		t4 := int32(load32(mem, uint64(uint32(v1))+4))
 		t5 := int32(load32(mem, uint64(uint32(t4))+12))
-		t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(586944), int32(4))
+		t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(587456), int32(4))
 		v0 = t6
 	}
 l1:
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1408(v0, v1 int32) int32 {
+func (m *Module) Mfn1430(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -14764,20 +15837,20 @@ func (m *Module) Mfn1408(v0, v1 int32) int32 {
 	t3 := v2
 	v0 = t2
 	store32(mem, uint64(uint32(t3))+12, uint32(v0+int32(40)))
-	t4 := m.Mfn540(v1, int32(570717), int32(11), int32(313673), int32(5), v0+int32(8), int32(112), int32(568481), int32(5), v2+int32(12), int32(102))
+	t4 := m.Mfn553(v1, int32(571217), int32(11), int32(314185), int32(5), v0+int32(8), int32(112), int32(568981), int32(5), v2+int32(12), int32(102))
 	v0 = t4
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1409(v0, v1 int32) int32 {
+func (m *Module) Mfn1431(v0, v1 int32) int32 {
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
 	t1 := int32(load32(mem, uint64(uint32(v1))+4))
 	t2 := int32(load32(mem, uint64(uint32(t1))+12))
-	t3 := m.Mt0[uint(t2)].(func(int32, int32, int32) int32)(t0, int32(572539), int32(9))
+	t3 := m.Mt0[uint(t2)].(func(int32, int32, int32) int32)(t0, int32(573043), int32(9))
 	return t3
 }
-func (m *Module) Mfn1410(v0 int32) {
+func (m *Module) Mfn1432(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
@@ -14793,10 +15866,10 @@ func (m *Module) Mfn1410(v0 int32) {
 		if v1 != int32(1) {
 			return
 		}
-		m.Mfn697(v0)
+		m.Mfn709(v0)
 	}
 }
-func (m *Module) Mfn1411(v0, v1 int32) int32 {
+func (m *Module) Mfn1433(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -14809,7 +15882,7 @@ func (m *Module) Mfn1411(v0, v1 int32) int32 {
 				goto l0
 			}
 			store32(mem, uint64(uint32(v2))+12, uint32(v0))
-			t2 := m.Mfn514(v1, int32(586948), int32(4), v2+int32(12), int32(113))
+			t2 := m.Mfn527(v1, int32(587460), int32(4), v2+int32(12), int32(113))
 			mem = m.Mmemory
 			v0 = t2
 			goto l1
@@ -14818,14 +15891,14 @@ func (m *Module) Mfn1411(v0, v1 int32) int32 {
 		t3 := int32(load32(mem, uint64(uint32(v1))))
 		t4 := int32(load32(mem, uint64(uint32(v1))+4))
 		t5 := int32(load32(mem, uint64(uint32(t4))+12))
-		t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(586944), int32(4))
+		t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(587456), int32(4))
 		v0 = t6
 	}
 l1:
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1412(v0, v1 int32) int32 {
+func (m *Module) Mfn1434(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -14836,20 +15909,20 @@ func (m *Module) Mfn1412(v0, v1 int32) int32 {
 	t3 := v2
 	v0 = t2
 	store32(mem, uint64(uint32(t3))+12, uint32(v0+int32(8)))
-	t4 := m.Mfn541(v1, int32(573933), int32(5), int32(294728), int32(5), v0+int32(16), int32(114), int32(480888), int32(6), v0+int32(24), int32(115), int32(573938), int32(10), v2+int32(12), int32(102))
+	t4 := m.Mfn554(v1, int32(574445), int32(5), int32(294984), int32(5), v0+int32(16), int32(114), int32(481800), int32(6), v0+int32(24), int32(115), int32(574450), int32(10), v2+int32(12), int32(102))
 	v0 = t4
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1413(v0, v1 int32) int32 {
+func (m *Module) Mfn1435(v0, v1 int32) int32 {
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
 	t1 := int32(load32(mem, uint64(uint32(v1))+4))
 	t2 := int32(load32(mem, uint64(uint32(t1))+12))
-	t3 := m.Mt0[uint(t2)].(func(int32, int32, int32) int32)(t0, int32(569867), int32(15))
+	t3 := m.Mt0[uint(t2)].(func(int32, int32, int32) int32)(t0, int32(570367), int32(15))
 	return t3
 }
-func (m *Module) Mfn1414(v0, v1 int32) int32 {
+func (m *Module) Mfn1436(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(32)
@@ -14864,7 +15937,7 @@ func (m *Module) Mfn1414(v0, v1 int32) int32 {
 			t2 := int32(load32(mem, uint64(uint32(v1))))
 			t3 := int32(load32(mem, uint64(uint32(v1))+4))
 			t4 := int32(load32(mem, uint64(uint32(t3))+12))
-			t5 := m.Mt0[uint(t4)].(func(int32, int32, int32) int32)(t2, int32(571727), int32(5))
+			t5 := m.Mt0[uint(t4)].(func(int32, int32, int32) int32)(t2, int32(572231), int32(5))
 			mem = m.Mmemory
 			v3 = t5
 			goto l1
@@ -14878,7 +15951,7 @@ func (m *Module) Mfn1414(v0, v1 int32) int32 {
 		v5 = t7
 		t9 := int32(load32(mem, uint64(uint32(v5))+12))
 		v6 = t9
-		t10 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t8, int32(571722), int32(5))
+		t10 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t8, int32(572226), int32(5))
 		mem = m.Mmemory
 		if t10 != 0 {
 			goto l1
@@ -14890,12 +15963,12 @@ func (m *Module) Mfn1414(v0, v1 int32) int32 {
 					goto l2
 				}
 				v3 = int32(1)
-				t12 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158195), int32(1))
+				t12 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158419), int32(1))
 				mem = m.Mmemory
 				if t12 != 0 {
 					goto l1
 				}
-				t13 := m.Mfn599(v0, v1)
+				t13 := m.Mfn612(v0, v1)
 				mem = m.Mmemory
 				if t13 == 0 {
 					goto l3
@@ -14903,7 +15976,7 @@ func (m *Module) Mfn1414(v0, v1 int32) int32 {
 				goto l1
 			}
 		l2:
-			t14 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158196), int32(2))
+			t14 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158420), int32(2))
 			mem = m.Mmemory
 			if t14 != 0 {
 				goto l1
@@ -14912,40 +15985,40 @@ func (m *Module) Mfn1414(v0, v1 int32) int32 {
 			mem[uint64(uint32(v2))+15] = byte(i32(1))
 			store32(mem, uint64(uint32(v2))+4, uint32(v5))
 			store32(mem, uint64(uint32(v2)), uint32(v4))
-			store32(mem, uint64(uint32(v2))+20, uint32(158428))
+			store32(mem, uint64(uint32(v2))+20, uint32(158652))
 			t15 := int64(load64(mem, uint64(uint32(v1))+8))
 			store64(mem, uint64(uint32(v2))+24, uint64(t15))
 			store32(mem, uint64(uint32(v2))+8, uint32(v2+int32(15)))
 			store32(mem, uint64(uint32(v2))+16, uint32(v2))
-			t16 := m.Mfn599(v0, v2+int32(16))
+			t16 := m.Mfn612(v0, v2+int32(16))
 			if t16 != 0 {
 				goto l1
 			}
-			t17 := m.Mfn520(v2, int32(576740), int32(2))
+			t17 := m.Mfn533(v2, int32(577252), int32(2))
 			if t17 != 0 {
 				goto l1
 			}
 		}
 	l3:
-		t18 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158194), int32(1))
+		t18 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158418), int32(1))
 		v3 = t18
 	}
 l1:
 	m.Mg0 = v2 + int32(32)
 	return v3
 }
-func (m *Module) Mfn1415(v0, v1 int32) int32 {
+func (m *Module) Mfn1437(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
 	m.Mg0 = v2
 	store32(m.Mmemory, uint64(uint32(v2))+12, uint32(v0))
-	t1 := m.Mfn514(v1, int32(569830), int32(10), v2+int32(12), int32(91))
+	t1 := m.Mfn527(v1, int32(570330), int32(10), v2+int32(12), int32(91))
 	v0 = t1
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1416(v0, v1 int32) int32 {
+func (m *Module) Mfn1438(v0, v1 int32) int32 {
 	var v2 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
@@ -14955,23 +16028,23 @@ func (m *Module) Mfn1416(v0, v1 int32) int32 {
 		v2 = t1
 		if v2&int32(0x2000000) != 0 {
 			t5 := int32(load32(mem, uint64(uint32(v0))))
-			t6 := m.Mfn562(t5, v1)
+			t6 := m.Mfn575(t5, v1)
 			return t6
 		}
 		{
 			if v2&int32(0x4000000) != 0 {
 				t3 := int32(load32(mem, uint64(uint32(v0))))
-				t4 := m.Mfn594(t3, v1)
+				t4 := m.Mfn607(t3, v1)
 				mem = m.Mmemory
 				return t4
 			}
-			t2 := m.Mfn179(v0, v1)
+			t2 := m.Mfn180(v0, v1)
 			mem = m.Mmemory
 			return t2
 		}
 	}
 }
-func (m *Module) Mfn1417(v0 int32) {
+func (m *Module) Mfn1439(v0 int32) {
 	var v1, v2 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
@@ -14988,16 +16061,16 @@ func (m *Module) Mfn1417(v0 int32) {
 		m.Mfn52(v1, t3)
 	}
 }
-func (m *Module) Mfn1418(v0, v1 int32) int32 {
+func (m *Module) Mfn1440(v0, v1 int32) int32 {
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	t1 := int32(load32(mem, uint64(uint32(v0))+4))
 	t2 := int32(load32(mem, uint64(uint32(v1))))
 	t3 := int32(load32(mem, uint64(uint32(v1))+4))
-	t4 := m.Mfn501(t0+int32(8), t1, t2, t3)
+	t4 := m.Mfn514(t0+int32(8), t1, t2, t3)
 	return t4
 }
-func (m *Module) Mfn1419(v0, v1 int32) int32 {
+func (m *Module) Mfn1441(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	var v7 int64
 	t0 := m.Mg0
@@ -15029,19 +16102,19 @@ func (m *Module) Mfn1419(v0, v1 int32) int32 {
 				goto l1
 			}
 			v0 = int32(1)
-			t8 := m.Mt0[uint(v5)].(func(int32, int32, int32) int32)(v4, int32(158195), int32(1))
+			t8 := m.Mt0[uint(v5)].(func(int32, int32, int32) int32)(v4, int32(158419), int32(1))
 			mem = m.Mmemory
 			if t8 != 0 {
 				goto l0
 			}
-			t9 := m.Mfn1392(v3, v1)
+			t9 := m.Mfn1414(v3, v1)
 			mem = m.Mmemory
 			v0 = t9
 			goto l0
 		}
 	l1:
 		v0 = int32(1)
-		t10 := m.Mt0[uint(v5)].(func(int32, int32, int32) int32)(v4, int32(158196), int32(2))
+		t10 := m.Mt0[uint(v5)].(func(int32, int32, int32) int32)(v4, int32(158420), int32(2))
 		mem = m.Mmemory
 		if t10 != 0 {
 			goto l0
@@ -15051,12 +16124,12 @@ func (m *Module) Mfn1419(v0, v1 int32) int32 {
 		v0 = int32(1)
 		mem[uint64(uint32(v2))+31] = byte(i32(1))
 		store64(mem, uint64(uint32(v2))+16, uint64(v7))
-		store32(mem, uint64(uint32(v2))+36, uint32(158428))
+		store32(mem, uint64(uint32(v2))+36, uint32(158652))
 		t12 := int64(load64(mem, uint64(uint32(v1))+8))
 		store64(mem, uint64(uint32(v2))+40, uint64(t12))
 		store32(mem, uint64(uint32(v2))+24, uint32(v2+int32(31)))
 		store32(mem, uint64(uint32(v2))+32, uint32(v2+int32(16)))
-		t13 := m.Mfn1392(v3, v2+int32(32))
+		t13 := m.Mfn1414(v3, v2+int32(32))
 		mem = m.Mmemory
 		if t13 != 0 {
 			goto l0
@@ -15064,20 +16137,20 @@ func (m *Module) Mfn1419(v0, v1 int32) int32 {
 		t14 := int32(load32(mem, uint64(uint32(v2))+32))
 		t15 := int32(load32(mem, uint64(uint32(v2))+36))
 		t16 := int32(load32(mem, uint64(uint32(t15))+12))
-		t17 := m.Mt0[uint(t16)].(func(int32, int32, int32) int32)(t14, int32(576740), int32(2))
+		t17 := m.Mt0[uint(t16)].(func(int32, int32, int32) int32)(t14, int32(577252), int32(2))
 		mem = m.Mmemory
 		v0 = t17
 	}
 l0:
 	store32(mem, uint64(uint32(v2)), uint32(1))
 	mem[uint64(uint32(v2))+8] = byte(v0)
-	t18 := m.Mfn515(v2, v2+int32(12), int32(116))
-	t19 := m.Mfn518(t18)
+	t18 := m.Mfn528(v2, v2+int32(12), int32(116))
+	t19 := m.Mfn531(t18)
 	v1 = t19
 	m.Mg0 = v2 + int32(48)
 	return v1
 }
-func (m *Module) Mfn1420(v0, v1 int32) int32 {
+func (m *Module) Mfn1442(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -15092,21 +16165,21 @@ func (m *Module) Mfn1420(v0, v1 int32) int32 {
 				goto l0
 			}
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(8)))
-			t3 := m.Mfn514(v1, int32(574182), int32(3), v2+int32(12), int32(69))
+			t3 := m.Mfn527(v1, int32(574694), int32(3), v2+int32(12), int32(69))
 			mem = m.Mmemory
 			v0 = t3
 			goto l1
 		}
 	l0:
 		store32(mem, uint64(uint32(v2))+8, uint32(v0))
-		t4 := m.Mfn514(v1, int32(574180), int32(2), v2+int32(8), int32(83))
+		t4 := m.Mfn527(v1, int32(574692), int32(2), v2+int32(8), int32(83))
 		v0 = t4
 	}
 l1:
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1421(v0, v1 int32) int32 {
+func (m *Module) Mfn1443(v0, v1 int32) int32 {
 	var v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -15122,7 +16195,7 @@ func (m *Module) Mfn1421(v0, v1 int32) int32 {
 	t4 := int32(load32(mem, uint64(uint32(v1))))
 	t5 := int32(load32(mem, uint64(uint32(v1))+4))
 	t6 := int32(load32(mem, uint64(uint32(t5))+12))
-	t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(576738), int32(1))
+	t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(577250), int32(1))
 	mem = m.Mmemory
 	v5 = t7
 	mem[uint64(uint32(v2))+9] = byte(i32(0))
@@ -15136,7 +16209,7 @@ func (m *Module) Mfn1421(v0, v1 int32) int32 {
 			v1 = v4 * int32(40)
 		l1:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0))
-			_ = m.Mfn533(v2+int32(4), v2+int32(12), int32(117))
+			_ = m.Mfn546(v2+int32(4), v2+int32(12), int32(117))
 			mem = m.Mmemory
 			v0 = v0 + int32(40)
 			v1 = v1 + int32(-40)
@@ -15160,14 +16233,14 @@ func (m *Module) Mfn1421(v0, v1 int32) int32 {
 		t11 := int32(load32(mem, uint64(uint32(v0))))
 		t12 := int32(load32(mem, uint64(uint32(v0))+4))
 		t13 := int32(load32(mem, uint64(uint32(t12))+12))
-		t14 := m.Mt0[uint(t13)].(func(int32, int32, int32) int32)(t11, int32(576744), int32(1))
+		t14 := m.Mt0[uint(t13)].(func(int32, int32, int32) int32)(t11, int32(577256), int32(1))
 		v3 = t14
 	}
 l3:
 	m.Mg0 = v2 + int32(16)
 	return v3
 }
-func (m *Module) Mfn1422(v0, v1 int32) int32 {
+func (m *Module) Mfn1444(v0, v1 int32) int32 {
 	var v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(64)
@@ -15185,7 +16258,7 @@ func (m *Module) Mfn1422(v0, v1 int32) int32 {
 	mem[uint64(uint32(v2))+21] = byte(i32(1))
 	store32(mem, uint64(uint32(v2))+12, uint32(0))
 	store32(mem, uint64(uint32(v2))+24, uint32(v3))
-	t6 := m.Mfn515(v2+int32(12), v2+int32(24), int32(118))
+	t6 := m.Mfn528(v2+int32(12), v2+int32(24), int32(118))
 	mem = m.Mmemory
 	v1 = t6
 	t7 := int32(load32(mem, uint64(uint32(v1))))
@@ -15206,9 +16279,9 @@ func (m *Module) Mfn1422(v0, v1 int32) int32 {
 			}
 			v0 = int32(1)
 			t11 := int32(load32(mem, uint64(uint32(v3))))
-			p12 := int32(158195)
+			p12 := int32(158419)
 			if v4 != 0 {
-				p12 = int32(458573)
+				p12 = int32(459109)
 			}
 			p13 := int32(1)
 			if v4 != 0 {
@@ -15222,7 +16295,7 @@ func (m *Module) Mfn1422(v0, v1 int32) int32 {
 				goto l0
 			}
 			store32(mem, uint64(uint32(v2))+44, uint32(v5))
-			t17 := m.Mfn514(v3, int32(571216), int32(6), v2+int32(44), int32(102))
+			t17 := m.Mfn527(v3, int32(571720), int32(6), v2+int32(44), int32(102))
 			mem = m.Mmemory
 			v0 = t17
 			goto l0
@@ -15236,7 +16309,7 @@ func (m *Module) Mfn1422(v0, v1 int32) int32 {
 			t18 := int32(load32(mem, uint64(uint32(v3))))
 			t19 := int32(load32(mem, uint64(uint32(v3))+4))
 			t20 := int32(load32(mem, uint64(uint32(t19))+12))
-			t21 := m.Mt0[uint(t20)].(func(int32, int32, int32) int32)(t18, int32(158196), int32(2))
+			t21 := m.Mt0[uint(t20)].(func(int32, int32, int32) int32)(t18, int32(158420), int32(2))
 			mem = m.Mmemory
 			if t21 != 0 {
 				goto l0
@@ -15245,7 +16318,7 @@ func (m *Module) Mfn1422(v0, v1 int32) int32 {
 	l2:
 		v0 = int32(1)
 		mem[uint64(uint32(v2))+43] = byte(i32(1))
-		store32(mem, uint64(uint32(v2))+48, uint32(158428))
+		store32(mem, uint64(uint32(v2))+48, uint32(158652))
 		t22 := int64(load64(mem, uint64(uint32(v3))))
 		store64(mem, uint64(uint32(v2))+28, uint64(t22))
 		t23 := int64(load64(mem, uint64(uint32(v3))+8))
@@ -15253,7 +16326,7 @@ func (m *Module) Mfn1422(v0, v1 int32) int32 {
 		store32(mem, uint64(uint32(v2))+36, uint32(v2+int32(43)))
 		store32(mem, uint64(uint32(v2))+44, uint32(v2+int32(28)))
 		store32(mem, uint64(uint32(v2))+60, uint32(v5))
-		t24 := m.Mfn514(v2+int32(44), int32(571216), int32(6), v2+int32(60), int32(102))
+		t24 := m.Mfn527(v2+int32(44), int32(571720), int32(6), v2+int32(60), int32(102))
 		mem = m.Mmemory
 		if t24 != 0 {
 			goto l0
@@ -15261,19 +16334,19 @@ func (m *Module) Mfn1422(v0, v1 int32) int32 {
 		t25 := int32(load32(mem, uint64(uint32(v2))+44))
 		t26 := int32(load32(mem, uint64(uint32(v2))+48))
 		t27 := int32(load32(mem, uint64(uint32(t26))+12))
-		t28 := m.Mt0[uint(t27)].(func(int32, int32, int32) int32)(t25, int32(576740), int32(2))
+		t28 := m.Mt0[uint(t27)].(func(int32, int32, int32) int32)(t25, int32(577252), int32(2))
 		mem = m.Mmemory
 		v0 = t28
 	}
 l0:
 	store32(mem, uint64(uint32(v1)), uint32(v4+int32(1)))
 	mem[uint64(uint32(v2))+20] = byte(v0)
-	t29 := m.Mfn518(v1)
+	t29 := m.Mfn531(v1)
 	v1 = t29
 	m.Mg0 = v2 + int32(64)
 	return v1
 }
-func (m *Module) Mfn1423(v0, v1 int32) int32 {
+func (m *Module) Mfn1445(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -15283,12 +16356,12 @@ func (m *Module) Mfn1423(v0, v1 int32) int32 {
 	t2 := v2
 	v0 = t1
 	store32(mem, uint64(uint32(t2))+12, uint32(v0))
-	t3 := m.Mfn541(v1, int32(570568), int32(7), int32(568481), int32(5), v0+int32(16), int32(98), int32(569660), int32(4), v0+int32(24), int32(110), int32(571748), int32(5), v2+int32(12), int32(104))
+	t3 := m.Mfn554(v1, int32(571068), int32(7), int32(568981), int32(5), v0+int32(16), int32(98), int32(570160), int32(4), v0+int32(24), int32(110), int32(572252), int32(5), v2+int32(12), int32(104))
 	v0 = t3
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1424(v0, v1 int32) int32 {
+func (m *Module) Mfn1446(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(48)
@@ -15303,7 +16376,7 @@ func (m *Module) Mfn1424(v0, v1 int32) int32 {
 			t3 := int32(load32(mem, uint64(uint32(v1))))
 			t4 := int32(load32(mem, uint64(uint32(v1))+4))
 			t5 := int32(load32(mem, uint64(uint32(t4))+12))
-			t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(509636), int32(5))
+			t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(510204), int32(5))
 			mem = m.Mmemory
 			v0 = t6
 			goto l4
@@ -15311,7 +16384,7 @@ func (m *Module) Mfn1424(v0, v1 int32) int32 {
 			t7 := int32(load32(mem, uint64(uint32(v1))))
 			t8 := int32(load32(mem, uint64(uint32(v1))+4))
 			t9 := int32(load32(mem, uint64(uint32(t8))+12))
-			t10 := m.Mt0[uint(t9)].(func(int32, int32, int32) int32)(t7, int32(569748), int32(7))
+			t10 := m.Mt0[uint(t9)].(func(int32, int32, int32) int32)(t7, int32(570248), int32(7))
 			mem = m.Mmemory
 			v0 = t10
 			goto l4
@@ -15319,7 +16392,7 @@ func (m *Module) Mfn1424(v0, v1 int32) int32 {
 			t11 := int32(load32(mem, uint64(uint32(v1))))
 			t12 := int32(load32(mem, uint64(uint32(v1))+4))
 			t13 := int32(load32(mem, uint64(uint32(t12))+12))
-			t14 := m.Mt0[uint(t13)].(func(int32, int32, int32) int32)(t11, int32(569755), int32(11))
+			t14 := m.Mt0[uint(t13)].(func(int32, int32, int32) int32)(t11, int32(570255), int32(11))
 			mem = m.Mmemory
 			v0 = t14
 			goto l4
@@ -15332,7 +16405,7 @@ func (m *Module) Mfn1424(v0, v1 int32) int32 {
 			v5 = t16
 			t18 := int32(load32(mem, uint64(uint32(v5))+12))
 			v6 = t18
-			t19 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t17, int32(569766), int32(5))
+			t19 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t17, int32(570266), int32(5))
 			mem = m.Mmemory
 			if t19 != 0 {
 				goto l4
@@ -15345,13 +16418,13 @@ func (m *Module) Mfn1424(v0, v1 int32) int32 {
 						goto l5
 					}
 					v0 = int32(1)
-					t21 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158195), int32(1))
+					t21 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158419), int32(1))
 					mem = m.Mmemory
 					if t21 != 0 {
 						goto l4
 					}
 					store32(mem, uint64(uint32(v2))+28, uint32(v3))
-					t22 := m.Mfn514(v1, int32(571216), int32(6), v2+int32(28), int32(102))
+					t22 := m.Mfn527(v1, int32(571720), int32(6), v2+int32(28), int32(102))
 					mem = m.Mmemory
 					if t22 != 0 {
 						goto l4
@@ -15364,7 +16437,7 @@ func (m *Module) Mfn1424(v0, v1 int32) int32 {
 					goto l6
 				}
 			l5:
-				t26 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158196), int32(2))
+				t26 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158420), int32(2))
 				mem = m.Mmemory
 				if t26 != 0 {
 					goto l4
@@ -15373,13 +16446,13 @@ func (m *Module) Mfn1424(v0, v1 int32) int32 {
 				mem[uint64(uint32(v2))+27] = byte(i32(1))
 				store32(mem, uint64(uint32(v2))+16, uint32(v5))
 				store32(mem, uint64(uint32(v2))+12, uint32(v4))
-				store32(mem, uint64(uint32(v2))+32, uint32(158428))
+				store32(mem, uint64(uint32(v2))+32, uint32(158652))
 				t27 := int64(load64(mem, uint64(uint32(v1))+8))
 				store64(mem, uint64(uint32(v2))+36, uint64(t27))
 				store32(mem, uint64(uint32(v2))+20, uint32(v2+int32(27)))
 				store32(mem, uint64(uint32(v2))+28, uint32(v2+int32(12)))
 				store32(mem, uint64(uint32(v2))+44, uint32(v3))
-				t28 := m.Mfn514(v2+int32(28), int32(571216), int32(6), v2+int32(44), int32(102))
+				t28 := m.Mfn527(v2+int32(28), int32(571720), int32(6), v2+int32(44), int32(102))
 				mem = m.Mmemory
 				if t28 != 0 {
 					goto l4
@@ -15387,13 +16460,13 @@ func (m *Module) Mfn1424(v0, v1 int32) int32 {
 				t29 := int32(load32(mem, uint64(uint32(v2))+28))
 				t30 := int32(load32(mem, uint64(uint32(v2))+32))
 				t31 := int32(load32(mem, uint64(uint32(t30))+12))
-				t32 := m.Mt0[uint(t31)].(func(int32, int32, int32) int32)(t29, int32(576740), int32(2))
+				t32 := m.Mt0[uint(t31)].(func(int32, int32, int32) int32)(t29, int32(577252), int32(2))
 				if t32 != 0 {
 					goto l4
 				}
 			}
 		l6:
-			t33 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158194), int32(1))
+			t33 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158418), int32(1))
 			v0 = t33
 		}
 	}
@@ -15401,7 +16474,7 @@ l4:
 	m.Mg0 = v2 + int32(48)
 	return v0
 }
-func (m *Module) Mfn1426(v0, v1 int32) int32 {
+func (m *Module) Mfn1448(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -15412,12 +16485,12 @@ func (m *Module) Mfn1426(v0, v1 int32) int32 {
 	t3 := v2
 	v0 = t2
 	store32(mem, uint64(uint32(t3))+12, uint32(v0+int32(8)))
-	t4 := m.Mfn542(v1, int32(574142), int32(13), int32(297933), int32(4), v0+int32(48), int32(119), int32(294728), int32(5), v0+int32(56), int32(114), int32(574155), int32(6), v0+int32(24), int32(120), int32(551046), int32(5), v2+int32(12), int32(121))
+	t4 := m.Mfn555(v1, int32(574654), int32(13), int32(298189), int32(4), v0+int32(48), int32(119), int32(294984), int32(5), v0+int32(56), int32(114), int32(574667), int32(6), v0+int32(24), int32(120), int32(551790), int32(5), v2+int32(12), int32(121))
 	v0 = t4
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1427(v0, v1 int32) int32 {
+func (m *Module) Mfn1449(v0, v1 int32) int32 {
 	var v2, v3 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -15435,7 +16508,7 @@ func (m *Module) Mfn1427(v0, v1 int32) int32 {
 			t3 := int32(load32(mem, uint64(uint32(v1))))
 			t4 := int32(load32(mem, uint64(uint32(v1))+4))
 			t5 := int32(load32(mem, uint64(uint32(t4))+12))
-			t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(572224), int32(5))
+			t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(572728), int32(5))
 			mem = m.Mmemory
 			v0 = t6
 			goto l7
@@ -15443,7 +16516,7 @@ func (m *Module) Mfn1427(v0, v1 int32) int32 {
 			t7 := int32(load32(mem, uint64(uint32(v1))))
 			t8 := int32(load32(mem, uint64(uint32(v1))+4))
 			t9 := int32(load32(mem, uint64(uint32(t8))+12))
-			t10 := m.Mt0[uint(t9)].(func(int32, int32, int32) int32)(t7, int32(572229), int32(5))
+			t10 := m.Mt0[uint(t9)].(func(int32, int32, int32) int32)(t7, int32(572733), int32(5))
 			mem = m.Mmemory
 			v0 = t10
 			goto l7
@@ -15451,31 +16524,31 @@ func (m *Module) Mfn1427(v0, v1 int32) int32 {
 			t11 := int32(load32(mem, uint64(uint32(v1))))
 			t12 := int32(load32(mem, uint64(uint32(v1))+4))
 			t13 := int32(load32(mem, uint64(uint32(t12))+12))
-			t14 := m.Mt0[uint(t13)].(func(int32, int32, int32) int32)(t11, int32(571175), int32(7))
+			t14 := m.Mt0[uint(t13)].(func(int32, int32, int32) int32)(t11, int32(571679), int32(7))
 			mem = m.Mmemory
 			v0 = t14
 			goto l7
 		case 3:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0))
-			t15 := m.Mfn540(v1, int32(571763), int32(3), int32(480888), int32(6), v0+int32(8), int32(115), int32(581143), int32(6), v2+int32(12), int32(102))
+			t15 := m.Mfn553(v1, int32(572267), int32(3), int32(481800), int32(6), v0+int32(8), int32(115), int32(581655), int32(6), v2+int32(12), int32(102))
 			mem = m.Mmemory
 			v0 = t15
 			goto l7
 		case 4:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(8)))
-			t16 := m.Mfn540(v1, int32(572234), int32(7), int32(494596), int32(2), v0, int32(98), int32(581143), int32(6), v2+int32(12), int32(102))
+			t16 := m.Mfn553(v1, int32(572738), int32(7), int32(495164), int32(2), v0, int32(98), int32(581655), int32(6), v2+int32(12), int32(102))
 			mem = m.Mmemory
 			v0 = t16
 			goto l7
 		case 5:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(8)))
-			t17 := m.Mfn540(v1, int32(572241), int32(7), int32(494596), int32(2), v0, int32(98), int32(581143), int32(6), v2+int32(12), int32(102))
+			t17 := m.Mfn553(v1, int32(572745), int32(7), int32(495164), int32(2), v0, int32(98), int32(581655), int32(6), v2+int32(12), int32(102))
 			mem = m.Mmemory
 			v0 = t17
 			goto l7
 		case 6:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(8)))
-			t18 := m.Mfn540(v1, int32(572248), int32(3), int32(494596), int32(2), v0, int32(122), int32(581143), int32(6), v2+int32(12), int32(102))
+			t18 := m.Mfn553(v1, int32(572752), int32(3), int32(495164), int32(2), v0, int32(122), int32(581655), int32(6), v2+int32(12), int32(102))
 			v0 = t18
 		}
 	}
@@ -15483,7 +16556,7 @@ l7:
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1428(v0, v1 int32) int32 {
+func (m *Module) Mfn1450(v0, v1 int32) int32 {
 	var v2, v3 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -15499,19 +16572,19 @@ func (m *Module) Mfn1428(v0, v1 int32) int32 {
 			t3 := int32(load32(mem, uint64(uint32(v1))))
 			t4 := int32(load32(mem, uint64(uint32(v1))+4))
 			t5 := int32(load32(mem, uint64(uint32(t4))+12))
-			t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(586944), int32(4))
+			t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(587456), int32(4))
 			mem = m.Mmemory
 			v1 = t6
 			goto l3
 		case 1:
 			store32(mem, uint64(uint32(v2))+8, uint32(v3))
-			t7 := m.Mfn539(v1, int32(574185), int32(4), int32(574189), int32(6), v2+int32(8), int32(102))
+			t7 := m.Mfn552(v1, int32(574697), int32(4), int32(574701), int32(6), v2+int32(8), int32(102))
 			mem = m.Mmemory
 			v1 = t7
 			goto l3
 		case 2:
 			store32(mem, uint64(uint32(v2))+12, uint32(v3))
-			t8 := m.Mfn514(v1, int32(574195), int32(5), v2+int32(12), int32(102))
+			t8 := m.Mfn527(v1, int32(574707), int32(5), v2+int32(12), int32(102))
 			v1 = t8
 		}
 	}
@@ -15519,22 +16592,22 @@ l3:
 	m.Mg0 = v2 + int32(16)
 	return v1
 }
-func (m *Module) Mfn1429(v0, v1 int32) int32 {
+func (m *Module) Mfn1451(v0, v1 int32) int32 {
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
 	t1 := int32(load32(mem, uint64(uint32(v1))+4))
 	t2 := int32(load32(mem, uint64(uint32(t1))+12))
-	t3 := m.Mt0[uint(t2)].(func(int32, int32, int32) int32)(t0, int32(572539), int32(9))
+	t3 := m.Mt0[uint(t2)].(func(int32, int32, int32) int32)(t0, int32(573043), int32(9))
 	return t3
 }
-func (m *Module) Mfn1432(v0, v1 int32) int32 {
+func (m *Module) Mfn1454(v0, v1 int32) int32 {
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+4))
 	t1 := int32(load32(mem, uint64(uint32(v0))+8))
-	t2 := m.Mfn503(v1, t0, t1)
+	t2 := m.Mfn516(v1, t0, t1)
 	return t2
 }
-func (m *Module) Mfn1433(v0, v1 int32) int32 {
+func (m *Module) Mfn1455(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(48)
@@ -15552,37 +16625,37 @@ func (m *Module) Mfn1433(v0, v1 int32) int32 {
 		switch p3 + int32(-999999999) {
 		default:
 			store32(mem, uint64(uint32(v2))+28, uint32(v0))
-			t4 := m.Mfn541(v1, int32(570568), int32(7), int32(297933), int32(4), v0+int32(64), int32(30), int32(313673), int32(5), v0+int32(32), int32(112), int32(570575), int32(5), v2+int32(28), int32(118))
+			t4 := m.Mfn554(v1, int32(571068), int32(7), int32(298189), int32(4), v0+int32(64), int32(30), int32(314185), int32(5), v0+int32(32), int32(112), int32(571075), int32(5), v2+int32(28), int32(118))
 			mem = m.Mmemory
 			v3 = t4
 			goto l8
 		case 1:
 			store32(mem, uint64(uint32(v2))+28, uint32(v0+int32(24)))
-			t5 := m.Mfn540(v1, int32(570580), int32(12), int32(297933), int32(4), v0+int32(12), int32(30), int32(313673), int32(5), v2+int32(28), int32(123))
+			t5 := m.Mfn553(v1, int32(571080), int32(12), int32(298189), int32(4), v0+int32(12), int32(30), int32(314185), int32(5), v2+int32(28), int32(123))
 			mem = m.Mmemory
 			v3 = t5
 			goto l8
 		case 2:
 			store32(mem, uint64(uint32(v2))+28, uint32(v0+int32(12)))
-			t6 := m.Mfn514(v1, int32(570592), int32(4), v2+int32(28), int32(124))
+			t6 := m.Mfn527(v1, int32(571092), int32(4), v2+int32(28), int32(124))
 			mem = m.Mmemory
 			v3 = t6
 			goto l8
 		case 3:
 			store32(mem, uint64(uint32(v2))+28, uint32(v0+int32(12)))
-			t7 := m.Mfn514(v1, int32(570596), int32(7), v2+int32(28), int32(124))
+			t7 := m.Mfn527(v1, int32(571096), int32(7), v2+int32(28), int32(124))
 			mem = m.Mmemory
 			v3 = t7
 			goto l8
 		case 4:
 			store32(mem, uint64(uint32(v2))+28, uint32(v0+int32(12)))
-			t8 := m.Mfn540(v1, int32(570603), int32(5), int32(313673), int32(5), v0+int32(13), int32(112), int32(568475), int32(6), v2+int32(28), int32(125))
+			t8 := m.Mfn553(v1, int32(571103), int32(5), int32(314185), int32(5), v0+int32(13), int32(112), int32(568975), int32(6), v2+int32(28), int32(125))
 			mem = m.Mmemory
 			v3 = t8
 			goto l8
 		case 5:
 			store32(mem, uint64(uint32(v2))+28, uint32(v0+int32(12)))
-			t9 := m.Mfn514(v1, int32(570608), int32(12), v2+int32(28), int32(124))
+			t9 := m.Mfn527(v1, int32(571108), int32(12), v2+int32(28), int32(124))
 			mem = m.Mmemory
 			v3 = t9
 			goto l8
@@ -15595,7 +16668,7 @@ func (m *Module) Mfn1433(v0, v1 int32) int32 {
 			v5 = t11
 			t13 := int32(load32(mem, uint64(uint32(v5))+12))
 			v6 = t13
-			t14 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t12, int32(570620), int32(12))
+			t14 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t12, int32(571120), int32(12))
 			mem = m.Mmemory
 			if t14 != 0 {
 				goto l8
@@ -15607,13 +16680,13 @@ func (m *Module) Mfn1433(v0, v1 int32) int32 {
 						goto l9
 					}
 					v3 = int32(1)
-					t16 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158195), int32(1))
+					t16 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158419), int32(1))
 					mem = m.Mmemory
 					if t16 != 0 {
 						goto l8
 					}
 					store32(mem, uint64(uint32(v2))+28, uint32(v0))
-					t17 := m.Mfn514(v1, int32(569830), int32(10), v2+int32(28), int32(91))
+					t17 := m.Mfn527(v1, int32(570330), int32(10), v2+int32(28), int32(91))
 					mem = m.Mmemory
 					if t17 == 0 {
 						goto l10
@@ -15621,7 +16694,7 @@ func (m *Module) Mfn1433(v0, v1 int32) int32 {
 					goto l8
 				}
 			l9:
-				t18 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158196), int32(2))
+				t18 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158420), int32(2))
 				mem = m.Mmemory
 				if t18 != 0 {
 					goto l8
@@ -15630,13 +16703,13 @@ func (m *Module) Mfn1433(v0, v1 int32) int32 {
 				mem[uint64(uint32(v2))+27] = byte(i32(1))
 				store32(mem, uint64(uint32(v2))+16, uint32(v5))
 				store32(mem, uint64(uint32(v2))+12, uint32(v4))
-				store32(mem, uint64(uint32(v2))+32, uint32(158428))
+				store32(mem, uint64(uint32(v2))+32, uint32(158652))
 				t19 := int64(load64(mem, uint64(uint32(v1))+8))
 				store64(mem, uint64(uint32(v2))+36, uint64(t19))
 				store32(mem, uint64(uint32(v2))+20, uint32(v2+int32(27)))
 				store32(mem, uint64(uint32(v2))+28, uint32(v2+int32(12)))
 				store32(mem, uint64(uint32(v2))+44, uint32(v0))
-				t20 := m.Mfn514(v2+int32(28), int32(569830), int32(10), v2+int32(44), int32(91))
+				t20 := m.Mfn527(v2+int32(28), int32(570330), int32(10), v2+int32(44), int32(91))
 				mem = m.Mmemory
 				if t20 != 0 {
 					goto l8
@@ -15644,7 +16717,7 @@ func (m *Module) Mfn1433(v0, v1 int32) int32 {
 				t21 := int32(load32(mem, uint64(uint32(v2))+28))
 				t22 := int32(load32(mem, uint64(uint32(v2))+32))
 				t23 := int32(load32(mem, uint64(uint32(t22))+12))
-				t24 := m.Mt0[uint(t23)].(func(int32, int32, int32) int32)(t21, int32(576740), int32(2))
+				t24 := m.Mt0[uint(t23)].(func(int32, int32, int32) int32)(t21, int32(577252), int32(2))
 				mem = m.Mmemory
 				if t24 != 0 {
 					goto l8
@@ -15654,7 +16727,7 @@ func (m *Module) Mfn1433(v0, v1 int32) int32 {
 			t25 := int32(load32(mem, uint64(uint32(v1))))
 			t26 := int32(load32(mem, uint64(uint32(v1))+4))
 			t27 := int32(load32(mem, uint64(uint32(t26))+12))
-			t28 := m.Mt0[uint(t27)].(func(int32, int32, int32) int32)(t25, int32(158194), int32(1))
+			t28 := m.Mt0[uint(t27)].(func(int32, int32, int32) int32)(t25, int32(158418), int32(1))
 			mem = m.Mmemory
 			v3 = t28
 			goto l8
@@ -15662,7 +16735,7 @@ func (m *Module) Mfn1433(v0, v1 int32) int32 {
 			t29 := int32(load32(mem, uint64(uint32(v1))))
 			t30 := int32(load32(mem, uint64(uint32(v1))+4))
 			t31 := int32(load32(mem, uint64(uint32(t30))+12))
-			t32 := m.Mt0[uint(t31)].(func(int32, int32, int32) int32)(t29, int32(570632), int32(11))
+			t32 := m.Mt0[uint(t31)].(func(int32, int32, int32) int32)(t29, int32(571132), int32(11))
 			v3 = t32
 		}
 	}
@@ -15670,7 +16743,7 @@ l8:
 	m.Mg0 = v2 + int32(48)
 	return v3
 }
-func (m *Module) Mfn1434(v0, v1 int32) int32 {
+func (m *Module) Mfn1456(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(48)
@@ -15691,7 +16764,7 @@ func (m *Module) Mfn1434(v0, v1 int32) int32 {
 			v5 = t4
 			t6 := int32(load32(mem, uint64(uint32(v5))+12))
 			v6 = t6
-			t7 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t5, int32(570643), int32(4))
+			t7 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t5, int32(571143), int32(4))
 			mem = m.Mmemory
 			if t7 != 0 {
 				goto l3
@@ -15703,14 +16776,14 @@ func (m *Module) Mfn1434(v0, v1 int32) int32 {
 						goto l4
 					}
 					v0 = int32(1)
-					t9 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158195), int32(1))
+					t9 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158419), int32(1))
 					mem = m.Mmemory
 					if t9 != 0 {
 						goto l3
 					}
 					t10 := int32(load32(mem, uint64(uint32(v3))+4))
 					t11 := int32(load32(mem, uint64(uint32(v3))+8))
-					t12 := m.Mfn501(t10, t11, v4, v5)
+					t12 := m.Mfn514(t10, t11, v4, v5)
 					mem = m.Mmemory
 					if t12 == 0 {
 						goto l5
@@ -15718,7 +16791,7 @@ func (m *Module) Mfn1434(v0, v1 int32) int32 {
 					goto l3
 				}
 			l4:
-				t13 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158196), int32(2))
+				t13 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158420), int32(2))
 				mem = m.Mmemory
 				if t13 != 0 {
 					goto l3
@@ -15730,19 +16803,19 @@ func (m *Module) Mfn1434(v0, v1 int32) int32 {
 				store32(mem, uint64(uint32(v2))+36, uint32(v2+int32(12)))
 				t14 := int32(load32(mem, uint64(uint32(v3))+4))
 				t15 := int32(load32(mem, uint64(uint32(v3))+8))
-				t16 := m.Mfn501(t14, t15, v2+int32(28), int32(158428))
+				t16 := m.Mfn514(t14, t15, v2+int32(28), int32(158652))
 				mem = m.Mmemory
 				if t16 != 0 {
 					goto l3
 				}
-				t17 := m.Mfn520(v2+int32(28), int32(576740), int32(2))
+				t17 := m.Mfn533(v2+int32(28), int32(577252), int32(2))
 				mem = m.Mmemory
 				if t17 != 0 {
 					goto l3
 				}
 			}
 		l5:
-			t18 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158194), int32(1))
+			t18 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158418), int32(1))
 			mem = m.Mmemory
 			v0 = t18
 			goto l3
@@ -15755,7 +16828,7 @@ func (m *Module) Mfn1434(v0, v1 int32) int32 {
 			v5 = t20
 			t22 := int32(load32(mem, uint64(uint32(v5))+12))
 			v6 = t22
-			t23 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t21, int32(570647), int32(6))
+			t23 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t21, int32(571147), int32(6))
 			mem = m.Mmemory
 			if t23 != 0 {
 				goto l3
@@ -15768,13 +16841,13 @@ func (m *Module) Mfn1434(v0, v1 int32) int32 {
 						goto l6
 					}
 					v0 = int32(1)
-					t25 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158195), int32(1))
+					t25 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158419), int32(1))
 					mem = m.Mmemory
 					if t25 != 0 {
 						goto l3
 					}
 					store32(mem, uint64(uint32(v2))+28, uint32(v3))
-					t26 := m.Mfn514(v1, int32(570687), int32(8), v2+int32(28), int32(91))
+					t26 := m.Mfn527(v1, int32(571187), int32(8), v2+int32(28), int32(91))
 					mem = m.Mmemory
 					if t26 != 0 {
 						goto l3
@@ -15787,7 +16860,7 @@ func (m *Module) Mfn1434(v0, v1 int32) int32 {
 					goto l7
 				}
 			l6:
-				t30 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158196), int32(2))
+				t30 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158420), int32(2))
 				mem = m.Mmemory
 				if t30 != 0 {
 					goto l3
@@ -15796,13 +16869,13 @@ func (m *Module) Mfn1434(v0, v1 int32) int32 {
 				mem[uint64(uint32(v2))+27] = byte(i32(1))
 				store32(mem, uint64(uint32(v2))+16, uint32(v5))
 				store32(mem, uint64(uint32(v2))+12, uint32(v4))
-				store32(mem, uint64(uint32(v2))+32, uint32(158428))
+				store32(mem, uint64(uint32(v2))+32, uint32(158652))
 				t31 := int64(load64(mem, uint64(uint32(v1))+8))
 				store64(mem, uint64(uint32(v2))+36, uint64(t31))
 				store32(mem, uint64(uint32(v2))+20, uint32(v2+int32(27)))
 				store32(mem, uint64(uint32(v2))+28, uint32(v2+int32(12)))
 				store32(mem, uint64(uint32(v2))+44, uint32(v3))
-				t32 := m.Mfn514(v2+int32(28), int32(570687), int32(8), v2+int32(44), int32(91))
+				t32 := m.Mfn527(v2+int32(28), int32(571187), int32(8), v2+int32(44), int32(91))
 				mem = m.Mmemory
 				if t32 != 0 {
 					goto l3
@@ -15810,14 +16883,14 @@ func (m *Module) Mfn1434(v0, v1 int32) int32 {
 				t33 := int32(load32(mem, uint64(uint32(v2))+28))
 				t34 := int32(load32(mem, uint64(uint32(v2))+32))
 				t35 := int32(load32(mem, uint64(uint32(t34))+12))
-				t36 := m.Mt0[uint(t35)].(func(int32, int32, int32) int32)(t33, int32(576740), int32(2))
+				t36 := m.Mt0[uint(t35)].(func(int32, int32, int32) int32)(t33, int32(577252), int32(2))
 				mem = m.Mmemory
 				if t36 != 0 {
 					goto l3
 				}
 			}
 		l7:
-			t37 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158194), int32(1))
+			t37 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158418), int32(1))
 			mem = m.Mmemory
 			v0 = t37
 			goto l3
@@ -15825,7 +16898,7 @@ func (m *Module) Mfn1434(v0, v1 int32) int32 {
 			t38 := int32(load32(mem, uint64(uint32(v1))))
 			t39 := int32(load32(mem, uint64(uint32(v1))+4))
 			t40 := int32(load32(mem, uint64(uint32(t39))+12))
-			t41 := m.Mt0[uint(t40)].(func(int32, int32, int32) int32)(t38, int32(570653), int32(3))
+			t41 := m.Mt0[uint(t40)].(func(int32, int32, int32) int32)(t38, int32(571153), int32(3))
 			v0 = t41
 		}
 	}
@@ -15833,20 +16906,20 @@ l3:
 	m.Mg0 = v2 + int32(48)
 	return v0
 }
-func (m *Module) Mfn1435(v0, v1 int32) int32 {
+func (m *Module) Mfn1457(v0, v1 int32) int32 {
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
 	t1 := int32(load32(mem, uint64(uint32(v0))))
 	t2 := int32(mem[uint64(uint32(t1))])
 	v0 = (t2 + int32(-1)) & int32(255)
-	t3 := int32(load32(mem, uint64(uint32(v0<<2))+719600))
-	t4 := int32(mem[uint64(uint32(v0))+719592])
+	t3 := int32(load32(mem, uint64(uint32(v0<<2))+720128))
+	t4 := int32(mem[uint64(uint32(v0))+720120])
 	t5 := int32(load32(mem, uint64(uint32(v1))+4))
 	t6 := int32(load32(mem, uint64(uint32(t5))+12))
 	t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t0, t3, t4)
 	return t7
 }
-func (m *Module) Mfn1436(v0, v1 int32) int32 {
+func (m *Module) Mfn1458(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -15861,103 +16934,103 @@ func (m *Module) Mfn1436(v0, v1 int32) int32 {
 			t3 := int32(load32(mem, uint64(uint32(v1))))
 			t4 := int32(load32(mem, uint64(uint32(v1))+4))
 			t5 := int32(load32(mem, uint64(uint32(t4))+12))
-			t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(571245), int32(7))
+			t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(571749), int32(7))
 			mem = m.Mmemory
 			v1 = t6
 			goto l23
 		case 1:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(1)))
-			t7 := m.Mfn540(v1, int32(571163), int32(7), int32(571170), int32(5), v0+int32(4), int32(126), int32(571141), int32(5), v2+int32(12), int32(99))
+			t7 := m.Mfn553(v1, int32(571667), int32(7), int32(571674), int32(5), v0+int32(4), int32(126), int32(571645), int32(5), v2+int32(12), int32(99))
 			mem = m.Mmemory
 			v1 = t7
 			goto l23
 		case 2:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(4)))
-			t8 := m.Mfn539(v1, int32(570592), int32(4), int32(571252), int32(6), v2+int32(12), int32(127))
+			t8 := m.Mfn552(v1, int32(571092), int32(4), int32(571756), int32(6), v2+int32(12), int32(127))
 			mem = m.Mmemory
 			v1 = t8
 			goto l23
 		case 3:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(4)))
-			t9 := m.Mfn539(v1, int32(571258), int32(8), int32(571170), int32(5), v2+int32(12), int32(128))
+			t9 := m.Mfn552(v1, int32(571762), int32(8), int32(571674), int32(5), v2+int32(12), int32(128))
 			mem = m.Mmemory
 			v1 = t9
 			goto l23
 		case 4:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(4)))
-			t10 := m.Mfn539(v1, int32(571175), int32(7), int32(571170), int32(5), v2+int32(12), int32(128))
+			t10 := m.Mfn552(v1, int32(571679), int32(7), int32(571674), int32(5), v2+int32(12), int32(128))
 			mem = m.Mmemory
 			v1 = t10
 			goto l23
 		case 5:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(4)))
-			t11 := m.Mfn539(v1, int32(571266), int32(12), int32(571170), int32(5), v2+int32(12), int32(128))
+			t11 := m.Mfn552(v1, int32(571770), int32(12), int32(571674), int32(5), v2+int32(12), int32(128))
 			mem = m.Mmemory
 			v1 = t11
 			goto l23
 		case 6:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(4)))
-			t12 := m.Mfn539(v1, int32(571278), int32(10), int32(571252), int32(6), v2+int32(12), int32(127))
+			t12 := m.Mfn552(v1, int32(571782), int32(10), int32(571756), int32(6), v2+int32(12), int32(127))
 			mem = m.Mmemory
 			v1 = t12
 			goto l23
 		case 7:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(4)))
-			t13 := m.Mfn539(v1, int32(571288), int32(6), int32(571252), int32(6), v2+int32(12), int32(127))
+			t13 := m.Mfn552(v1, int32(571792), int32(6), int32(571756), int32(6), v2+int32(12), int32(127))
 			mem = m.Mmemory
 			v1 = t13
 			goto l23
 		case 8:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(4)))
-			t14 := m.Mfn540(v1, int32(571294), int32(9), int32(571252), int32(6), v0+int32(8), int32(129), int32(570681), int32(6), v2+int32(12), int32(91))
+			t14 := m.Mfn553(v1, int32(571798), int32(9), int32(571756), int32(6), v0+int32(8), int32(129), int32(571181), int32(6), v2+int32(12), int32(91))
 			mem = m.Mmemory
 			v1 = t14
 			goto l23
 		case 9:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(4)))
-			t15 := m.Mfn539(v1, int32(570669), int32(12), int32(571170), int32(5), v2+int32(12), int32(128))
+			t15 := m.Mfn552(v1, int32(571169), int32(12), int32(571674), int32(5), v2+int32(12), int32(128))
 			mem = m.Mmemory
 			v1 = t15
 			goto l23
 		case 10:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(4)))
-			t16 := m.Mfn539(v1, int32(571303), int32(8), int32(571170), int32(5), v2+int32(12), int32(128))
+			t16 := m.Mfn552(v1, int32(571807), int32(8), int32(571674), int32(5), v2+int32(12), int32(128))
 			mem = m.Mmemory
 			v1 = t16
 			goto l23
 		case 11:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(4)))
-			t17 := m.Mfn539(v1, int32(571311), int32(7), int32(297933), int32(4), v2+int32(12), int32(39))
+			t17 := m.Mfn552(v1, int32(571815), int32(7), int32(298189), int32(4), v2+int32(12), int32(39))
 			mem = m.Mmemory
 			v1 = t17
 			goto l23
 		case 12:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(4)))
-			t18 := m.Mfn539(v1, int32(571318), int32(10), int32(297933), int32(4), v2+int32(12), int32(39))
+			t18 := m.Mfn552(v1, int32(571822), int32(10), int32(298189), int32(4), v2+int32(12), int32(39))
 			mem = m.Mmemory
 			v1 = t18
 			goto l23
 		case 13:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(4)))
-			t19 := m.Mfn539(v1, int32(571328), int32(6), int32(297933), int32(4), v2+int32(12), int32(39))
+			t19 := m.Mfn552(v1, int32(571832), int32(6), int32(298189), int32(4), v2+int32(12), int32(39))
 			mem = m.Mmemory
 			v1 = t19
 			goto l23
 		case 14:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(4)))
-			t20 := m.Mfn539(v1, int32(571334), int32(10), int32(299920), int32(5), v2+int32(12), int32(130))
+			t20 := m.Mfn552(v1, int32(571838), int32(10), int32(300176), int32(5), v2+int32(12), int32(130))
 			mem = m.Mmemory
 			v1 = t20
 			goto l23
 		case 15:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(4)))
-			t21 := m.Mfn539(v1, int32(571344), int32(7), int32(297933), int32(4), v2+int32(12), int32(39))
+			t21 := m.Mfn552(v1, int32(571848), int32(7), int32(298189), int32(4), v2+int32(12), int32(39))
 			mem = m.Mmemory
 			v1 = t21
 			goto l23
 		case 16:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(4)))
-			t22 := m.Mfn514(v1, int32(571351), int32(5), v2+int32(12), int32(131))
+			t22 := m.Mfn527(v1, int32(571855), int32(5), v2+int32(12), int32(131))
 			mem = m.Mmemory
 			v1 = t22
 			goto l23
@@ -15965,31 +17038,31 @@ func (m *Module) Mfn1436(v0, v1 int32) int32 {
 			t23 := int32(load32(mem, uint64(uint32(v1))))
 			t24 := int32(load32(mem, uint64(uint32(v1))+4))
 			t25 := int32(load32(mem, uint64(uint32(t24))+12))
-			t26 := m.Mt0[uint(t25)].(func(int32, int32, int32) int32)(t23, int32(571356), int32(4))
+			t26 := m.Mt0[uint(t25)].(func(int32, int32, int32) int32)(t23, int32(571860), int32(4))
 			mem = m.Mmemory
 			v1 = t26
 			goto l23
 		case 18:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(4)))
-			t27 := m.Mfn539(v1, int32(571360), int32(12), int32(297933), int32(4), v2+int32(12), int32(39))
+			t27 := m.Mfn552(v1, int32(571864), int32(12), int32(298189), int32(4), v2+int32(12), int32(39))
 			mem = m.Mmemory
 			v1 = t27
 			goto l23
 		case 19:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(12)))
-			t28 := m.Mfn540(v1, int32(571388), int32(13), int32(297933), int32(4), v0+int32(4), int32(119), int32(569422), int32(6), v2+int32(12), int32(39))
+			t28 := m.Mfn553(v1, int32(571892), int32(13), int32(298189), int32(4), v0+int32(4), int32(119), int32(569922), int32(6), v2+int32(12), int32(39))
 			mem = m.Mmemory
 			v1 = t28
 			goto l23
 		case 20:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(4)))
-			t29 := m.Mfn514(v1, int32(571401), int32(6), v2+int32(12), int32(132))
+			t29 := m.Mfn527(v1, int32(571905), int32(6), v2+int32(12), int32(132))
 			mem = m.Mmemory
 			v1 = t29
 			goto l23
 		case 21:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(4)))
-			t30 := m.Mfn539(v1, int32(571407), int32(9), int32(569465), int32(8), v2+int32(12), int32(133))
+			t30 := m.Mfn552(v1, int32(571911), int32(9), int32(569965), int32(8), v2+int32(12), int32(133))
 			mem = m.Mmemory
 			v1 = t30
 			goto l23
@@ -15997,7 +17070,7 @@ func (m *Module) Mfn1436(v0, v1 int32) int32 {
 			t31 := int32(load32(mem, uint64(uint32(v1))))
 			t32 := int32(load32(mem, uint64(uint32(v1))+4))
 			t33 := int32(load32(mem, uint64(uint32(t32))+12))
-			t34 := m.Mt0[uint(t33)].(func(int32, int32, int32) int32)(t31, int32(571416), int32(5))
+			t34 := m.Mt0[uint(t33)].(func(int32, int32, int32) int32)(t31, int32(571920), int32(5))
 			v1 = t34
 		}
 	}
@@ -16005,16 +17078,16 @@ l23:
 	m.Mg0 = v2 + int32(16)
 	return v1
 }
-func (m *Module) Mfn1437(v0, v1 int32) int32 {
+func (m *Module) Mfn1459(v0, v1 int32) int32 {
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	v0 = t0
 	t1 := int32(load32(mem, uint64(uint32(v0))+4))
 	t2 := int32(load32(mem, uint64(uint32(v0))+8))
-	t3 := m.Mfn1396(t1, t2, v1)
+	t3 := m.Mfn1418(t1, t2, v1)
 	return t3
 }
-func (m *Module) Mfn1438(v0, v1 int32) int32 {
+func (m *Module) Mfn1460(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -16034,7 +17107,7 @@ func (m *Module) Mfn1438(v0, v1 int32) int32 {
 	v6 = t5
 	t7 := int32(load32(mem, uint64(uint32(v6))+12))
 	v7 = t7
-	t8 := m.Mt0[uint(v7)].(func(int32, int32, int32) int32)(t6, int32(576738), int32(1))
+	t8 := m.Mt0[uint(v7)].(func(int32, int32, int32) int32)(t6, int32(577250), int32(1))
 	mem = m.Mmemory
 	v8 = t8
 	{
@@ -16061,7 +17134,7 @@ func (m *Module) Mfn1438(v0, v1 int32) int32 {
 							goto l4
 						}
 						v8 = int32(1)
-						t11 := m.Mt0[uint(v7)].(func(int32, int32, int32) int32)(v5, int32(576736), int32(1))
+						t11 := m.Mt0[uint(v7)].(func(int32, int32, int32) int32)(v5, int32(577248), int32(1))
 						mem = m.Mmemory
 						if t11 != 0 {
 							goto l1
@@ -16075,10 +17148,10 @@ func (m *Module) Mfn1438(v0, v1 int32) int32 {
 					{
 						t12 := int32(load32(mem, uint64(uint32(v0))))
 						t13 := int32(load32(mem, uint64(uint32(v0+int32(4)))))
-						t14 := m.Mfn501(t12+int32(8), t13, v2, int32(158428))
+						t14 := m.Mfn514(t12+int32(8), t13, v2, int32(158652))
 						mem = m.Mmemory
 						if t14 == 0 {
-							t15 := m.Mfn520(v2, int32(576740), int32(2))
+							t15 := m.Mfn533(v2, int32(577252), int32(2))
 							mem = m.Mmemory
 							v8 = t15
 							goto l1
@@ -16091,7 +17164,7 @@ func (m *Module) Mfn1438(v0, v1 int32) int32 {
 					goto l3
 				}
 				v8 = int32(1)
-				t10 := m.Mt0[uint(v7)].(func(int32, int32, int32) int32)(v5, int32(458573), int32(2))
+				t10 := m.Mt0[uint(v7)].(func(int32, int32, int32) int32)(v5, int32(459109), int32(2))
 				mem = m.Mmemory
 				if t10 == 0 {
 					goto l3
@@ -16101,7 +17174,7 @@ func (m *Module) Mfn1438(v0, v1 int32) int32 {
 		l3:
 			t16 := int32(load32(mem, uint64(uint32(v0))))
 			t17 := int32(load32(mem, uint64(uint32(v0+int32(4)))))
-			t18 := m.Mfn501(t16+int32(8), t17, v5, v6)
+			t18 := m.Mfn514(t16+int32(8), t17, v5, v6)
 			mem = m.Mmemory
 			v8 = t18
 		}
@@ -16117,14 +17190,14 @@ l0:
 		if v8 != 0 {
 			goto l7
 		}
-		t19 := m.Mt0[uint(v7)].(func(int32, int32, int32) int32)(v5, int32(576744), int32(1))
+		t19 := m.Mt0[uint(v7)].(func(int32, int32, int32) int32)(v5, int32(577256), int32(1))
 		v4 = t19
 	}
 l7:
 	m.Mg0 = v2 + int32(16)
 	return v4
 }
-func (m *Module) Mfn1439(v0, v1 int32) int32 {
+func (m *Module) Mfn1461(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -16135,12 +17208,12 @@ func (m *Module) Mfn1439(v0, v1 int32) int32 {
 	t3 := v2
 	v0 = t2
 	store32(mem, uint64(uint32(t3))+12, uint32(v0+int32(16)))
-	t4 := m.Mfn540(v1, int32(570804), int32(10), int32(570814), int32(7), v0+int32(8), int32(14), int32(570821), int32(14), v2+int32(12), int32(134))
+	t4 := m.Mfn553(v1, int32(571304), int32(10), int32(571314), int32(7), v0+int32(8), int32(14), int32(571321), int32(14), v2+int32(12), int32(134))
 	v0 = t4
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1440(v0, v1 int32) int32 {
+func (m *Module) Mfn1462(v0, v1 int32) int32 {
 	var v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -16156,7 +17229,7 @@ func (m *Module) Mfn1440(v0, v1 int32) int32 {
 	t4 := int32(load32(mem, uint64(uint32(v1))))
 	t5 := int32(load32(mem, uint64(uint32(v1))+4))
 	t6 := int32(load32(mem, uint64(uint32(t5))+12))
-	t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(576738), int32(1))
+	t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(577250), int32(1))
 	mem = m.Mmemory
 	v5 = t7
 	mem[uint64(uint32(v2))+9] = byte(i32(0))
@@ -16170,7 +17243,7 @@ func (m *Module) Mfn1440(v0, v1 int32) int32 {
 			v1 = v4 << 2
 		l1:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0))
-			_ = m.Mfn533(v2+int32(4), v2+int32(12), int32(132))
+			_ = m.Mfn546(v2+int32(4), v2+int32(12), int32(132))
 			mem = m.Mmemory
 			v0 = v0 + int32(4)
 			v1 = v1 + int32(-4)
@@ -16194,14 +17267,14 @@ func (m *Module) Mfn1440(v0, v1 int32) int32 {
 		t11 := int32(load32(mem, uint64(uint32(v0))))
 		t12 := int32(load32(mem, uint64(uint32(v0))+4))
 		t13 := int32(load32(mem, uint64(uint32(t12))+12))
-		t14 := m.Mt0[uint(t13)].(func(int32, int32, int32) int32)(t11, int32(576744), int32(1))
+		t14 := m.Mt0[uint(t13)].(func(int32, int32, int32) int32)(t11, int32(577256), int32(1))
 		v3 = t14
 	}
 l3:
 	m.Mg0 = v2 + int32(16)
 	return v3
 }
-func (m *Module) Mfn1441(v0, v1 int32) int32 {
+func (m *Module) Mfn1463(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -16223,7 +17296,7 @@ func (m *Module) Mfn1441(v0, v1 int32) int32 {
 			v5 = t4
 			t6 := int32(load32(mem, uint64(uint32(v5))+12))
 			v6 = t6
-			t7 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t5, int32(586948), int32(4))
+			t7 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t5, int32(587460), int32(4))
 			mem = m.Mmemory
 			if t7 != 0 {
 				goto l1
@@ -16235,14 +17308,14 @@ func (m *Module) Mfn1441(v0, v1 int32) int32 {
 						goto l2
 					}
 					v0 = int32(1)
-					t9 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158195), int32(1))
+					t9 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158419), int32(1))
 					mem = m.Mmemory
 					if t9 != 0 {
 						goto l1
 					}
 					t10 := int32(load32(mem, uint64(uint32(v3))))
 					t11 := int32(load32(mem, uint64(uint32(v3))+4))
-					t12 := m.Mfn501(t10, t11, v4, v5)
+					t12 := m.Mfn514(t10, t11, v4, v5)
 					mem = m.Mmemory
 					if t12 == 0 {
 						goto l3
@@ -16250,7 +17323,7 @@ func (m *Module) Mfn1441(v0, v1 int32) int32 {
 					goto l1
 				}
 			l2:
-				t13 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158196), int32(2))
+				t13 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158420), int32(2))
 				mem = m.Mmemory
 				if t13 != 0 {
 					goto l1
@@ -16262,19 +17335,19 @@ func (m *Module) Mfn1441(v0, v1 int32) int32 {
 				store32(mem, uint64(uint32(v2))+8, uint32(v2+int32(15)))
 				t14 := int32(load32(mem, uint64(uint32(v3))))
 				t15 := int32(load32(mem, uint64(uint32(v3))+4))
-				t16 := m.Mfn501(t14, t15, v2, int32(158428))
+				t16 := m.Mfn514(t14, t15, v2, int32(158652))
 				mem = m.Mmemory
 				if t16 != 0 {
 					goto l1
 				}
-				t17 := m.Mfn520(v2, int32(576740), int32(2))
+				t17 := m.Mfn533(v2, int32(577252), int32(2))
 				mem = m.Mmemory
 				if t17 != 0 {
 					goto l1
 				}
 			}
 		l3:
-			t18 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158194), int32(1))
+			t18 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158418), int32(1))
 			mem = m.Mmemory
 			v0 = t18
 			goto l1
@@ -16283,14 +17356,14 @@ func (m *Module) Mfn1441(v0, v1 int32) int32 {
 		t19 := int32(load32(mem, uint64(uint32(v1))))
 		t20 := int32(load32(mem, uint64(uint32(v1))+4))
 		t21 := int32(load32(mem, uint64(uint32(t20))+12))
-		t22 := m.Mt0[uint(t21)].(func(int32, int32, int32) int32)(t19, int32(586944), int32(4))
+		t22 := m.Mt0[uint(t21)].(func(int32, int32, int32) int32)(t19, int32(587456), int32(4))
 		v0 = t22
 	}
 l1:
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1442(v0, v1 int32) int32 {
+func (m *Module) Mfn1464(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -16300,12 +17373,12 @@ func (m *Module) Mfn1442(v0, v1 int32) int32 {
 	t2 := v2
 	v0 = t1
 	store32(mem, uint64(uint32(t2))+12, uint32(v0+int32(160)))
-	t3 := m.Mfn541(v1, int32(570781), int32(6), int32(570787), int32(2), v0+int32(152), int32(98), int32(570789), int32(8), v0, int32(135), int32(570797), int32(7), v2+int32(12), int32(136))
+	t3 := m.Mfn554(v1, int32(571281), int32(6), int32(571287), int32(2), v0+int32(152), int32(98), int32(571289), int32(8), v0, int32(135), int32(571297), int32(7), v2+int32(12), int32(136))
 	v0 = t3
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1443(v0, v1 int32) int32 {
+func (m *Module) Mfn1465(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(32)
@@ -16327,7 +17400,7 @@ func (m *Module) Mfn1443(v0, v1 int32) int32 {
 			v5 = t4
 			t6 := int32(load32(mem, uint64(uint32(v5))+12))
 			v6 = t6
-			t7 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t5, int32(586948), int32(4))
+			t7 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t5, int32(587460), int32(4))
 			mem = m.Mmemory
 			if t7 != 0 {
 				goto l1
@@ -16339,12 +17412,12 @@ func (m *Module) Mfn1443(v0, v1 int32) int32 {
 						goto l2
 					}
 					v0 = int32(1)
-					t9 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158195), int32(1))
+					t9 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158419), int32(1))
 					mem = m.Mmemory
 					if t9 != 0 {
 						goto l1
 					}
-					t10 := m.Mfn1392(v3, v1)
+					t10 := m.Mfn1414(v3, v1)
 					mem = m.Mmemory
 					if t10 != 0 {
 						goto l1
@@ -16357,7 +17430,7 @@ func (m *Module) Mfn1443(v0, v1 int32) int32 {
 					goto l3
 				}
 			l2:
-				t14 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158196), int32(2))
+				t14 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158420), int32(2))
 				mem = m.Mmemory
 				if t14 != 0 {
 					goto l1
@@ -16366,12 +17439,12 @@ func (m *Module) Mfn1443(v0, v1 int32) int32 {
 				mem[uint64(uint32(v2))+15] = byte(i32(1))
 				store32(mem, uint64(uint32(v2))+4, uint32(v5))
 				store32(mem, uint64(uint32(v2)), uint32(v4))
-				store32(mem, uint64(uint32(v2))+20, uint32(158428))
+				store32(mem, uint64(uint32(v2))+20, uint32(158652))
 				t15 := int64(load64(mem, uint64(uint32(v1))+8))
 				store64(mem, uint64(uint32(v2))+24, uint64(t15))
 				store32(mem, uint64(uint32(v2))+8, uint32(v2+int32(15)))
 				store32(mem, uint64(uint32(v2))+16, uint32(v2))
-				t16 := m.Mfn1392(v3, v2+int32(16))
+				t16 := m.Mfn1414(v3, v2+int32(16))
 				mem = m.Mmemory
 				if t16 != 0 {
 					goto l1
@@ -16379,14 +17452,14 @@ func (m *Module) Mfn1443(v0, v1 int32) int32 {
 				t17 := int32(load32(mem, uint64(uint32(v2))+16))
 				t18 := int32(load32(mem, uint64(uint32(v2))+20))
 				t19 := int32(load32(mem, uint64(uint32(t18))+12))
-				t20 := m.Mt0[uint(t19)].(func(int32, int32, int32) int32)(t17, int32(576740), int32(2))
+				t20 := m.Mt0[uint(t19)].(func(int32, int32, int32) int32)(t17, int32(577252), int32(2))
 				mem = m.Mmemory
 				if t20 != 0 {
 					goto l1
 				}
 			}
 		l3:
-			t21 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158194), int32(1))
+			t21 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158418), int32(1))
 			mem = m.Mmemory
 			v0 = t21
 			goto l1
@@ -16395,14 +17468,14 @@ func (m *Module) Mfn1443(v0, v1 int32) int32 {
 		t22 := int32(load32(mem, uint64(uint32(v1))))
 		t23 := int32(load32(mem, uint64(uint32(v1))+4))
 		t24 := int32(load32(mem, uint64(uint32(t23))+12))
-		t25 := m.Mt0[uint(t24)].(func(int32, int32, int32) int32)(t22, int32(586944), int32(4))
+		t25 := m.Mt0[uint(t24)].(func(int32, int32, int32) int32)(t22, int32(587456), int32(4))
 		v0 = t25
 	}
 l1:
 	m.Mg0 = v2 + int32(32)
 	return v0
 }
-func (m *Module) Mfn1444(v0, v1 int32) int32 {
+func (m *Module) Mfn1466(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -16412,12 +17485,12 @@ func (m *Module) Mfn1444(v0, v1 int32) int32 {
 	t2 := v2
 	v0 = t1
 	store32(mem, uint64(uint32(t2))+12, uint32(v0+int32(20)))
-	t3 := m.Mfn541(v1, int32(572032), int32(5), int32(571516), int32(6), v0, int32(98), int32(570787), int32(2), v0+int32(8), int32(30), int32(480803), int32(5), v2+int32(12), int32(56))
+	t3 := m.Mfn554(v1, int32(572536), int32(5), int32(572020), int32(6), v0, int32(98), int32(571287), int32(2), v0+int32(8), int32(30), int32(481715), int32(5), v2+int32(12), int32(56))
 	v0 = t3
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1445(v0, v1 int32) int32 {
+func (m *Module) Mfn1467(v0, v1 int32) int32 {
 	var v2 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
@@ -16427,23 +17500,23 @@ func (m *Module) Mfn1445(v0, v1 int32) int32 {
 		v2 = t1
 		if v2&int32(0x2000000) != 0 {
 			t5 := int64(load64(mem, uint64(uint32(v0))))
-			t6 := m.Mfn596(t5, v1)
+			t6 := m.Mfn609(t5, v1)
 			return t6
 		}
 		{
 			if v2&int32(0x4000000) != 0 {
 				t3 := int64(load64(mem, uint64(uint32(v0))))
-				t4 := m.Mfn598(t3, v1)
+				t4 := m.Mfn611(t3, v1)
 				mem = m.Mmemory
 				return t4
 			}
-			t2 := m.Mfn576(v0, v1)
+			t2 := m.Mfn589(v0, v1)
 			mem = m.Mmemory
 			return t2
 		}
 	}
 }
-func (m *Module) Mfn1446(v0, v1 int32) int32 {
+func (m *Module) Mfn1468(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(64)
@@ -16451,25 +17524,25 @@ func (m *Module) Mfn1446(v0, v1 int32) int32 {
 	mem := m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v0))))
 	v0 = t1
-	store32(mem, uint64(uint32(v2))+56, uint32(293532))
-	store32(mem, uint64(uint32(v2))+48, uint32(569380))
+	store32(mem, uint64(uint32(v2))+56, uint32(293788))
+	store32(mem, uint64(uint32(v2))+48, uint32(569880))
 	store32(mem, uint64(uint32(v2))+44, uint32(v0+int32(60)))
-	store32(mem, uint64(uint32(v2))+40, uint32(569380))
+	store32(mem, uint64(uint32(v2))+40, uint32(569880))
 	store32(mem, uint64(uint32(v2))+36, uint32(v0+int32(48)))
-	store32(mem, uint64(uint32(v2))+32, uint32(569644))
+	store32(mem, uint64(uint32(v2))+32, uint32(570144))
 	store32(mem, uint64(uint32(v2))+28, uint32(v0+int32(40)))
-	store32(mem, uint64(uint32(v2))+24, uint32(569492))
+	store32(mem, uint64(uint32(v2))+24, uint32(569992))
 	store32(mem, uint64(uint32(v2))+20, uint32(v0))
-	store32(mem, uint64(uint32(v2))+16, uint32(569644))
+	store32(mem, uint64(uint32(v2))+16, uint32(570144))
 	store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(32)))
 	store32(mem, uint64(uint32(v2))+60, uint32(v0+int32(72)))
 	store32(mem, uint64(uint32(v2))+52, uint32(v2+int32(60)))
-	t2 := m.Mfn544(v1, int32(571572), int32(9), int32(571524), int32(6), v2+int32(12), int32(6))
+	t2 := m.Mfn557(v1, int32(572076), int32(9), int32(572028), int32(6), v2+int32(12), int32(6))
 	v0 = t2
 	m.Mg0 = v2 + int32(64)
 	return v0
 }
-func (m *Module) Mfn1447(v0, v1 int32) int32 {
+func (m *Module) Mfn1469(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(32)
@@ -16500,7 +17573,7 @@ func (m *Module) Mfn1447(v0, v1 int32) int32 {
 				goto l1
 			}
 			v0 = int32(1)
-			t8 := m.Mt0[uint(v5)].(func(int32, int32, int32) int32)(v4, int32(158195), int32(1))
+			t8 := m.Mt0[uint(v5)].(func(int32, int32, int32) int32)(v4, int32(158419), int32(1))
 			mem = m.Mmemory
 			if t8 != 0 {
 				goto l0
@@ -16509,14 +17582,14 @@ func (m *Module) Mfn1447(v0, v1 int32) int32 {
 			t10 := int32(load32(mem, uint64(uint32(v3))+8))
 			t11 := int32(load32(mem, uint64(uint32(v1))))
 			t12 := int32(load32(mem, uint64(uint32(v1))+4))
-			t13 := m.Mfn501(t9, t10, t11, t12)
+			t13 := m.Mfn514(t9, t10, t11, t12)
 			mem = m.Mmemory
 			v0 = t13
 			goto l0
 		}
 	l1:
 		v0 = int32(1)
-		t14 := m.Mt0[uint(v5)].(func(int32, int32, int32) int32)(v4, int32(158196), int32(2))
+		t14 := m.Mt0[uint(v5)].(func(int32, int32, int32) int32)(v4, int32(158420), int32(2))
 		mem = m.Mmemory
 		if t14 != 0 {
 			goto l0
@@ -16528,25 +17601,25 @@ func (m *Module) Mfn1447(v0, v1 int32) int32 {
 		store32(mem, uint64(uint32(v2))+24, uint32(v2+int32(31)))
 		t16 := int32(load32(mem, uint64(uint32(v3))+4))
 		t17 := int32(load32(mem, uint64(uint32(v3))+8))
-		t18 := m.Mfn501(t16, t17, v2+int32(16), int32(158428))
+		t18 := m.Mfn514(t16, t17, v2+int32(16), int32(158652))
 		mem = m.Mmemory
 		if t18 != 0 {
 			goto l0
 		}
-		t19 := m.Mfn520(v2+int32(16), int32(576740), int32(2))
+		t19 := m.Mfn533(v2+int32(16), int32(577252), int32(2))
 		mem = m.Mmemory
 		v0 = t19
 	}
 l0:
 	store32(mem, uint64(uint32(v2)), uint32(1))
 	mem[uint64(uint32(v2))+8] = byte(v0)
-	t20 := m.Mfn515(v2, v2+int32(12), int32(137))
-	t21 := m.Mfn518(t20)
+	t20 := m.Mfn528(v2, v2+int32(12), int32(137))
+	t21 := m.Mfn531(t20)
 	v1 = t21
 	m.Mg0 = v2 + int32(32)
 	return v1
 }
-func (m *Module) Mfn1448(v0, v1 int32) int32 {
+func (m *Module) Mfn1470(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -16557,12 +17630,12 @@ func (m *Module) Mfn1448(v0, v1 int32) int32 {
 	t3 := v2
 	v0 = t2
 	store32(mem, uint64(uint32(t3))+12, uint32(v0+int32(8)))
-	t4 := m.Mfn543(v1, int32(570643), int32(4), int32(297933), int32(4), v0+int32(256), int32(119), int32(571502), int32(9), v0+int32(268), int32(30), int32(581160), int32(6), v0+int32(280), int32(30), int32(571511), int32(5), v0+int32(264), int32(138), int32(570214), int32(5), v2+int32(12), int32(139))
+	t4 := m.Mfn556(v1, int32(571143), int32(4), int32(298189), int32(4), v0+int32(256), int32(119), int32(572006), int32(9), v0+int32(268), int32(30), int32(581672), int32(6), v0+int32(280), int32(30), int32(572015), int32(5), v0+int32(264), int32(138), int32(570714), int32(5), v2+int32(12), int32(139))
 	v0 = t4
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1449(v0, v1 int32) int32 {
+func (m *Module) Mfn1471(v0, v1 int32) int32 {
 	var v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -16573,7 +17646,7 @@ func (m *Module) Mfn1449(v0, v1 int32) int32 {
 	t2 := int32(load32(mem, uint64(uint32(v1))))
 	t3 := int32(load32(mem, uint64(uint32(v1))+4))
 	t4 := int32(load32(mem, uint64(uint32(t3))+12))
-	t5 := m.Mt0[uint(t4)].(func(int32, int32, int32) int32)(t2, int32(572037), int32(5))
+	t5 := m.Mt0[uint(t4)].(func(int32, int32, int32) int32)(t2, int32(572541), int32(5))
 	mem = m.Mmemory
 	v0 = t5
 	mem[uint64(uint32(v2))+5] = byte(i32(0))
@@ -16611,22 +17684,22 @@ l1:
 		}
 	}
 	store32(mem, uint64(uint32(v2))+8, uint32(v3+int32(28)))
-	_ = m.Mfn528(v2, int32(572042), int32(4), v2+int32(8), int32(140))
+	_ = m.Mfn541(v2, int32(572546), int32(4), v2+int32(8), int32(140))
 	mem = m.Mmemory
-	m.Mfn1000(v4, int32(1))
+	m.Mfn1011(v4, int32(1))
 	mem = m.Mmemory
 	goto l2
 l0:
 	store32(mem, uint64(uint32(v2))+12, uint32(17))
-	store32(mem, uint64(uint32(v2))+8, uint32(572046))
-	_ = m.Mfn528(v2, int32(572042), int32(4), v2+int32(8), int32(141))
+	store32(mem, uint64(uint32(v2))+8, uint32(572550))
+	_ = m.Mfn541(v2, int32(572546), int32(4), v2+int32(8), int32(141))
 l2:
-	t15 := m.Mfn529(v2)
+	t15 := m.Mfn542(v2)
 	v1 = t15
 	m.Mg0 = v2 + int32(16)
 	return v1
 }
-func (m *Module) Mfn1450(v0, v1 int32) int32 {
+func (m *Module) Mfn1472(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -16634,12 +17707,12 @@ func (m *Module) Mfn1450(v0, v1 int32) int32 {
 	mem := m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v0))))
 	store32(mem, uint64(uint32(v2))+12, uint32(t1))
-	t2 := m.Mfn514(v1, int32(572037), int32(5), v2+int32(12), int32(142))
+	t2 := m.Mfn527(v1, int32(572541), int32(5), v2+int32(12), int32(142))
 	v0 = t2
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1451(v0, v1 int32) int32 {
+func (m *Module) Mfn1473(v0, v1 int32) int32 {
 	var v2, v3, v4 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -16650,7 +17723,7 @@ func (m *Module) Mfn1451(v0, v1 int32) int32 {
 	t2 := int32(load32(mem, uint64(uint32(v1))))
 	t3 := int32(load32(mem, uint64(uint32(v1))+4))
 	t4 := int32(load32(mem, uint64(uint32(t3))+12))
-	t5 := m.Mt0[uint(t4)].(func(int32, int32, int32) int32)(t2, int32(572037), int32(5))
+	t5 := m.Mt0[uint(t4)].(func(int32, int32, int32) int32)(t2, int32(572541), int32(5))
 	mem = m.Mmemory
 	v3 = t5
 	t6 := int32(mem[uint64(uint32(v0))])
@@ -16663,22 +17736,22 @@ func (m *Module) Mfn1451(v0, v1 int32) int32 {
 		goto l0
 	}
 	store32(mem, uint64(uint32(v2))+8, uint32(v0+int32(8)))
-	_ = m.Mfn528(v2, int32(572042), int32(4), v2+int32(8), int32(143))
+	_ = m.Mfn541(v2, int32(572546), int32(4), v2+int32(8), int32(143))
 	mem = m.Mmemory
 	mem[uint64(uint32(v0))] = byte(i32(0))
 	goto l1
 l0:
-	_ = m.Mfn528(v2, int32(572042), int32(4), int32(572056), int32(14))
+	_ = m.Mfn541(v2, int32(572546), int32(4), int32(572560), int32(14))
 	mem = m.Mmemory
 l1:
 	mem[uint64(uint32(v2))+15] = byte(i32(0))
-	t9 := m.Mfn528(v2, int32(572064), int32(8), v2+int32(15), int32(106))
-	t10 := m.Mfn527(t9)
+	t9 := m.Mfn541(v2, int32(572568), int32(8), v2+int32(15), int32(106))
+	t10 := m.Mfn540(t9)
 	v1 = t10
 	m.Mg0 = v2 + int32(16)
 	return v1
 }
-func (m *Module) Mfn1452(v0, v1 int32) int32 {
+func (m *Module) Mfn1474(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(64)
@@ -16686,27 +17759,27 @@ func (m *Module) Mfn1452(v0, v1 int32) int32 {
 	mem := m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v0))))
 	v0 = t1
-	store32(mem, uint64(uint32(v2))+56, uint32(571912))
-	store32(mem, uint64(uint32(v2))+48, uint32(571896))
+	store32(mem, uint64(uint32(v2))+56, uint32(572416))
+	store32(mem, uint64(uint32(v2))+48, uint32(572400))
 	store32(mem, uint64(uint32(v2))+44, uint32(v0+int32(16)))
-	store32(mem, uint64(uint32(v2))+40, uint32(571880))
+	store32(mem, uint64(uint32(v2))+40, uint32(572384))
 	store32(mem, uint64(uint32(v2))+36, uint32(v0))
-	store32(mem, uint64(uint32(v2))+32, uint32(571864))
+	store32(mem, uint64(uint32(v2))+32, uint32(572368))
 	store32(mem, uint64(uint32(v2))+28, uint32(v0+int32(200)))
-	store32(mem, uint64(uint32(v2))+24, uint32(571848))
+	store32(mem, uint64(uint32(v2))+24, uint32(572352))
 	store32(mem, uint64(uint32(v2))+20, uint32(v0+int32(216)))
-	store32(mem, uint64(uint32(v2))+16, uint32(571832))
+	store32(mem, uint64(uint32(v2))+16, uint32(572336))
 	store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(80)))
-	store32(mem, uint64(uint32(v2))+8, uint32(571816))
+	store32(mem, uint64(uint32(v2))+8, uint32(572320))
 	store32(mem, uint64(uint32(v2))+4, uint32(v0+int32(160)))
 	store32(mem, uint64(uint32(v2))+60, uint32(v0+int32(228)))
 	store32(mem, uint64(uint32(v2))+52, uint32(v2+int32(60)))
-	t2 := m.Mfn544(v1, int32(570908), int32(5), int32(571976), int32(7), v2+int32(4), int32(7))
+	t2 := m.Mfn557(v1, int32(571408), int32(5), int32(572480), int32(7), v2+int32(4), int32(7))
 	v0 = t2
 	m.Mg0 = v2 + int32(64)
 	return v0
 }
-func (m *Module) Mfn1453(v0, v1 int32) int32 {
+func (m *Module) Mfn1475(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -16717,7 +17790,7 @@ func (m *Module) Mfn1453(v0, v1 int32) int32 {
 	t2 := int32(load32(mem, uint64(uint32(v1))))
 	t3 := int32(load32(mem, uint64(uint32(v1))+4))
 	t4 := int32(load32(mem, uint64(uint32(t3))+12))
-	t5 := m.Mt0[uint(t4)].(func(int32, int32, int32) int32)(t2, int32(576739), int32(1))
+	t5 := m.Mt0[uint(t4)].(func(int32, int32, int32) int32)(t2, int32(577251), int32(1))
 	mem = m.Mmemory
 	v4 = t5
 	mem[uint64(uint32(v2))+7] = byte(i32(1))
@@ -16750,13 +17823,13 @@ l1:
 	v1 = p9
 l15:
 	if v5 == 0 {
-		t17 := m.Mfn535(v2)
+		t17 := m.Mfn548(v2)
 		v1 = t17
 		m.Mg0 = v2 + int32(16)
 		return v1
 	}
 	if v1&int32(1) == 0 {
-		m.Mfn132(int32(576824))
+		m.Mfn133(int32(577336))
 		panic("wasm2go: unreachable")
 	}
 	if v0 == 0 {
@@ -16796,7 +17869,7 @@ l11:
 		t12 := int32(load32(mem, uint64(uint32(v0))+176))
 		v4 = t12
 		if v4 == 0 {
-			m.Mfn132(int32(576776))
+			m.Mfn133(int32(577288))
 			panic("wasm2go: unreachable")
 		}
 		v1 = v1 + int32(1)
@@ -16832,26 +17905,26 @@ l13:
 	v5 = v5 + int32(-1)
 	store32(mem, uint64(uint32(v2))+8, uint32(v4+v6+int32(184)))
 	store32(mem, uint64(uint32(v2))+12, uint32(v4+v6<<4))
-	_ = m.Mfn534(v2, v2+int32(8), int32(144), v2+int32(12), int32(145))
+	_ = m.Mfn547(v2, v2+int32(8), int32(144), v2+int32(12), int32(145))
 	mem = m.Mmemory
 	v4 = int32(0)
 	v1 = int32(1)
 	goto l15
 }
-func (m *Module) Mfn1454(v0, v1 int32) int32 {
+func (m *Module) Mfn1476(v0, v1 int32) int32 {
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
 	t1 := int32(load32(mem, uint64(uint32(v0))))
 	t2 := int32(mem[uint64(uint32(t1))])
 	v0 = t2
-	t3 := int32(load32(mem, uint64(uint32(v0<<2))+719636))
-	t4 := int32(mem[uint64(uint32(v0))+719628])
+	t3 := int32(load32(mem, uint64(uint32(v0<<2))+720164))
+	t4 := int32(mem[uint64(uint32(v0))+720156])
 	t5 := int32(load32(mem, uint64(uint32(v1))+4))
 	t6 := int32(load32(mem, uint64(uint32(t5))+12))
 	t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t0, t3, t4)
 	return t7
 }
-func (m *Module) Mfn1455(v0, v1 int32) int32 {
+func (m *Module) Mfn1477(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -16861,12 +17934,12 @@ func (m *Module) Mfn1455(v0, v1 int32) int32 {
 	t2 := v2
 	v0 = t1
 	store32(mem, uint64(uint32(t2))+12, uint32(v0+int32(8)))
-	t3 := m.Mfn540(v1, int32(571117), int32(3), int32(571120), int32(5), v0, int32(85), int32(571125), int32(4), v2+int32(12), int32(88))
+	t3 := m.Mfn553(v1, int32(571621), int32(3), int32(571624), int32(5), v0, int32(85), int32(571629), int32(4), v2+int32(12), int32(88))
 	v0 = t3
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1456(v0, v1 int32) int32 {
+func (m *Module) Mfn1478(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -16879,7 +17952,7 @@ func (m *Module) Mfn1456(v0, v1 int32) int32 {
 				goto l0
 			}
 			store32(mem, uint64(uint32(v2))+12, uint32(v0))
-			t2 := m.Mfn514(v1, int32(586948), int32(4), v2+int32(12), int32(146))
+			t2 := m.Mfn527(v1, int32(587460), int32(4), v2+int32(12), int32(146))
 			mem = m.Mmemory
 			v0 = t2
 			goto l1
@@ -16888,14 +17961,14 @@ func (m *Module) Mfn1456(v0, v1 int32) int32 {
 		t3 := int32(load32(mem, uint64(uint32(v1))))
 		t4 := int32(load32(mem, uint64(uint32(v1))+4))
 		t5 := int32(load32(mem, uint64(uint32(t4))+12))
-		t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(586944), int32(4))
+		t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(587456), int32(4))
 		v0 = t6
 	}
 l1:
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1457(v0, v1 int32) int32 {
+func (m *Module) Mfn1479(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -16905,12 +17978,12 @@ func (m *Module) Mfn1457(v0, v1 int32) int32 {
 	t2 := v2
 	v0 = t1
 	store32(mem, uint64(uint32(t2))+12, uint32(v0+int32(52)))
-	t3 := m.Mfn542(v1, int32(569524), int32(5), int32(313673), int32(5), v0, int32(112), int32(569529), int32(5), v0+int32(32), int32(85), int32(459669), int32(7), v0+int32(40), int32(30), int32(569534), int32(5), v2+int32(12), int32(147))
+	t3 := m.Mfn555(v1, int32(570024), int32(5), int32(314185), int32(5), v0, int32(112), int32(570029), int32(5), v0+int32(32), int32(85), int32(460205), int32(7), v0+int32(40), int32(30), int32(570034), int32(5), v2+int32(12), int32(147))
 	v0 = t3
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1458(v0, v1 int32) int32 {
+func (m *Module) Mfn1480(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -16925,13 +17998,13 @@ func (m *Module) Mfn1458(v0, v1 int32) int32 {
 			t3 := int32(load32(mem, uint64(uint32(v1))))
 			t4 := int32(load32(mem, uint64(uint32(v1))+4))
 			t5 := int32(load32(mem, uint64(uint32(t4))+12))
-			t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(586944), int32(4))
+			t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(587456), int32(4))
 			mem = m.Mmemory
 			v1 = t6
 			goto l3
 		case 1:
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(4)))
-			t7 := m.Mfn539(v1, int32(570301), int32(3), int32(570304), int32(5), v2+int32(12), int32(148))
+			t7 := m.Mfn552(v1, int32(570801), int32(3), int32(570804), int32(5), v2+int32(12), int32(148))
 			mem = m.Mmemory
 			v1 = t7
 			goto l3
@@ -16939,7 +18012,7 @@ func (m *Module) Mfn1458(v0, v1 int32) int32 {
 			t8 := int32(load32(mem, uint64(uint32(v1))))
 			t9 := int32(load32(mem, uint64(uint32(v1))+4))
 			t10 := int32(load32(mem, uint64(uint32(t9))+12))
-			t11 := m.Mt0[uint(t10)].(func(int32, int32, int32) int32)(t8, int32(569840), int32(6))
+			t11 := m.Mt0[uint(t10)].(func(int32, int32, int32) int32)(t8, int32(570340), int32(6))
 			v1 = t11
 		}
 	}
@@ -16947,7 +18020,7 @@ l3:
 	m.Mg0 = v2 + int32(16)
 	return v1
 }
-func (m *Module) Mfn1459(v0, v1 int32) int32 {
+func (m *Module) Mfn1481(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -16957,12 +18030,12 @@ func (m *Module) Mfn1459(v0, v1 int32) int32 {
 	t2 := v2
 	v0 = t1
 	store32(mem, uint64(uint32(t2))+12, uint32(v0+int32(4)))
-	t3 := m.Mfn540(v1, int32(571471), int32(20), int32(571491), int32(3), v0, int32(149), int32(586961), int32(7), v2+int32(12), int32(91))
+	t3 := m.Mfn553(v1, int32(571975), int32(20), int32(571995), int32(3), v0, int32(149), int32(587473), int32(7), v2+int32(12), int32(91))
 	v0 = t3
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1460(v0, v1 int32) int32 {
+func (m *Module) Mfn1482(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -16970,12 +18043,12 @@ func (m *Module) Mfn1460(v0, v1 int32) int32 {
 	mem := m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v0))))
 	store32(mem, uint64(uint32(v2))+12, uint32(t1+int32(8)))
-	t2 := m.Mfn539(v1, int32(586952), int32(9), int32(571068), int32(6), v2+int32(12), int32(150))
+	t2 := m.Mfn552(v1, int32(587464), int32(9), int32(571572), int32(6), v2+int32(12), int32(150))
 	v0 = t2
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1461(v0 int32) {
+func (m *Module) Mfn1483(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
@@ -16987,9 +18060,9 @@ func (m *Module) Mfn1461(v0 int32) {
 	if v1 != int32(1) {
 		return
 	}
-	m.Mfn1001(v0)
+	m.Mfn1012(v0)
 }
-func (m *Module) Mfn1462(v0, v1 int32) int32 {
+func (m *Module) Mfn1484(v0, v1 int32) int32 {
 	var v2, v3 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -17000,7 +18073,7 @@ func (m *Module) Mfn1462(v0, v1 int32) int32 {
 	t2 := int32(load32(mem, uint64(uint32(v1))))
 	t3 := int32(load32(mem, uint64(uint32(v1))+4))
 	t4 := int32(load32(mem, uint64(uint32(t3))+12))
-	t5 := m.Mt0[uint(t4)].(func(int32, int32, int32) int32)(t2, int32(586952), int32(9))
+	t5 := m.Mt0[uint(t4)].(func(int32, int32, int32) int32)(t2, int32(587464), int32(9))
 	mem = m.Mmemory
 	v3 = t5
 	mem[uint64(uint32(v2))+9] = byte(i32(0))
@@ -17008,13 +18081,13 @@ func (m *Module) Mfn1462(v0, v1 int32) int32 {
 	store32(mem, uint64(uint32(v2))+4, uint32(v1))
 	t6 := int32(load32(mem, uint64(uint32(v0))+16))
 	store32(mem, uint64(uint32(v2))+12, uint32(int32(uint32(t6)>>1)))
-	t7 := m.Mfn528(v2+int32(4), int32(586961), int32(7), v2+int32(12), int32(53))
-	t8 := m.Mfn529(t7)
+	t7 := m.Mfn541(v2+int32(4), int32(587473), int32(7), v2+int32(12), int32(53))
+	t8 := m.Mfn542(t7)
 	v1 = t8
 	m.Mg0 = v2 + int32(16)
 	return v1
 }
-func (m *Module) Mfn1463(v0, v1 int32) int32 {
+func (m *Module) Mfn1485(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(48)
@@ -17034,7 +18107,7 @@ func (m *Module) Mfn1463(v0, v1 int32) int32 {
 			v5 = t3
 			t5 := int32(load32(mem, uint64(uint32(v5))+12))
 			v6 = t5
-			t6 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t4, int32(586948), int32(4))
+			t6 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t4, int32(587460), int32(4))
 			mem = m.Mmemory
 			if t6 != 0 {
 				goto l1
@@ -17047,13 +18120,13 @@ func (m *Module) Mfn1463(v0, v1 int32) int32 {
 						goto l2
 					}
 					v3 = int32(1)
-					t8 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158195), int32(1))
+					t8 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158419), int32(1))
 					mem = m.Mmemory
 					if t8 != 0 {
 						goto l1
 					}
 					store32(mem, uint64(uint32(v2))+28, uint32(v0))
-					t9 := m.Mfn514(v1, int32(571216), int32(6), v2+int32(28), int32(102))
+					t9 := m.Mfn527(v1, int32(571720), int32(6), v2+int32(28), int32(102))
 					mem = m.Mmemory
 					if t9 != 0 {
 						goto l1
@@ -17066,7 +18139,7 @@ func (m *Module) Mfn1463(v0, v1 int32) int32 {
 					goto l3
 				}
 			l2:
-				t13 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158196), int32(2))
+				t13 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158420), int32(2))
 				mem = m.Mmemory
 				if t13 != 0 {
 					goto l1
@@ -17075,13 +18148,13 @@ func (m *Module) Mfn1463(v0, v1 int32) int32 {
 				mem[uint64(uint32(v2))+27] = byte(i32(1))
 				store32(mem, uint64(uint32(v2))+16, uint32(v5))
 				store32(mem, uint64(uint32(v2))+12, uint32(v4))
-				store32(mem, uint64(uint32(v2))+32, uint32(158428))
+				store32(mem, uint64(uint32(v2))+32, uint32(158652))
 				t14 := int64(load64(mem, uint64(uint32(v1))+8))
 				store64(mem, uint64(uint32(v2))+36, uint64(t14))
 				store32(mem, uint64(uint32(v2))+20, uint32(v2+int32(27)))
 				store32(mem, uint64(uint32(v2))+28, uint32(v2+int32(12)))
 				store32(mem, uint64(uint32(v2))+44, uint32(v0))
-				t15 := m.Mfn514(v2+int32(28), int32(571216), int32(6), v2+int32(44), int32(102))
+				t15 := m.Mfn527(v2+int32(28), int32(571720), int32(6), v2+int32(44), int32(102))
 				mem = m.Mmemory
 				if t15 != 0 {
 					goto l1
@@ -17089,14 +18162,14 @@ func (m *Module) Mfn1463(v0, v1 int32) int32 {
 				t16 := int32(load32(mem, uint64(uint32(v2))+28))
 				t17 := int32(load32(mem, uint64(uint32(v2))+32))
 				t18 := int32(load32(mem, uint64(uint32(t17))+12))
-				t19 := m.Mt0[uint(t18)].(func(int32, int32, int32) int32)(t16, int32(576740), int32(2))
+				t19 := m.Mt0[uint(t18)].(func(int32, int32, int32) int32)(t16, int32(577252), int32(2))
 				mem = m.Mmemory
 				if t19 != 0 {
 					goto l1
 				}
 			}
 		l3:
-			t20 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158194), int32(1))
+			t20 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158418), int32(1))
 			mem = m.Mmemory
 			v3 = t20
 			goto l1
@@ -17105,14 +18178,14 @@ func (m *Module) Mfn1463(v0, v1 int32) int32 {
 		t21 := int32(load32(mem, uint64(uint32(v1))))
 		t22 := int32(load32(mem, uint64(uint32(v1))+4))
 		t23 := int32(load32(mem, uint64(uint32(t22))+12))
-		t24 := m.Mt0[uint(t23)].(func(int32, int32, int32) int32)(t21, int32(586944), int32(4))
+		t24 := m.Mt0[uint(t23)].(func(int32, int32, int32) int32)(t21, int32(587456), int32(4))
 		v3 = t24
 	}
 l1:
 	m.Mg0 = v2 + int32(48)
 	return v3
 }
-func (m *Module) Mfn1464(v0, v1 int32) int32 {
+func (m *Module) Mfn1486(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(48)
@@ -17132,7 +18205,7 @@ func (m *Module) Mfn1464(v0, v1 int32) int32 {
 			v5 = t3
 			t5 := int32(load32(mem, uint64(uint32(v5))+12))
 			v6 = t5
-			t6 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t4, int32(586948), int32(4))
+			t6 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t4, int32(587460), int32(4))
 			mem = m.Mmemory
 			if t6 != 0 {
 				goto l1
@@ -17145,13 +18218,13 @@ func (m *Module) Mfn1464(v0, v1 int32) int32 {
 						goto l2
 					}
 					v3 = int32(1)
-					t8 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158195), int32(1))
+					t8 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158419), int32(1))
 					mem = m.Mmemory
 					if t8 != 0 {
 						goto l1
 					}
 					store32(mem, uint64(uint32(v2))+28, uint32(v7))
-					t9 := m.Mfn540(v1, int32(570896), int32(5), int32(569670), int32(5), v0, int32(85), int32(570901), int32(7), v2+int32(28), int32(99))
+					t9 := m.Mfn553(v1, int32(571396), int32(5), int32(570170), int32(5), v0, int32(85), int32(571401), int32(7), v2+int32(28), int32(99))
 					mem = m.Mmemory
 					if t9 != 0 {
 						goto l1
@@ -17164,7 +18237,7 @@ func (m *Module) Mfn1464(v0, v1 int32) int32 {
 					goto l3
 				}
 			l2:
-				t13 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158196), int32(2))
+				t13 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158420), int32(2))
 				mem = m.Mmemory
 				if t13 != 0 {
 					goto l1
@@ -17173,13 +18246,13 @@ func (m *Module) Mfn1464(v0, v1 int32) int32 {
 				mem[uint64(uint32(v2))+27] = byte(i32(1))
 				store32(mem, uint64(uint32(v2))+16, uint32(v5))
 				store32(mem, uint64(uint32(v2))+12, uint32(v4))
-				store32(mem, uint64(uint32(v2))+32, uint32(158428))
+				store32(mem, uint64(uint32(v2))+32, uint32(158652))
 				t14 := int64(load64(mem, uint64(uint32(v1))+8))
 				store64(mem, uint64(uint32(v2))+36, uint64(t14))
 				store32(mem, uint64(uint32(v2))+20, uint32(v2+int32(27)))
 				store32(mem, uint64(uint32(v2))+28, uint32(v2+int32(12)))
 				store32(mem, uint64(uint32(v2))+44, uint32(v7))
-				t15 := m.Mfn540(v2+int32(28), int32(570896), int32(5), int32(569670), int32(5), v0, int32(85), int32(570901), int32(7), v2+int32(44), int32(99))
+				t15 := m.Mfn553(v2+int32(28), int32(571396), int32(5), int32(570170), int32(5), v0, int32(85), int32(571401), int32(7), v2+int32(44), int32(99))
 				mem = m.Mmemory
 				if t15 != 0 {
 					goto l1
@@ -17187,14 +18260,14 @@ func (m *Module) Mfn1464(v0, v1 int32) int32 {
 				t16 := int32(load32(mem, uint64(uint32(v2))+28))
 				t17 := int32(load32(mem, uint64(uint32(v2))+32))
 				t18 := int32(load32(mem, uint64(uint32(t17))+12))
-				t19 := m.Mt0[uint(t18)].(func(int32, int32, int32) int32)(t16, int32(576740), int32(2))
+				t19 := m.Mt0[uint(t18)].(func(int32, int32, int32) int32)(t16, int32(577252), int32(2))
 				mem = m.Mmemory
 				if t19 != 0 {
 					goto l1
 				}
 			}
 		l3:
-			t20 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158194), int32(1))
+			t20 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158418), int32(1))
 			mem = m.Mmemory
 			v3 = t20
 			goto l1
@@ -17203,14 +18276,14 @@ func (m *Module) Mfn1464(v0, v1 int32) int32 {
 		t21 := int32(load32(mem, uint64(uint32(v1))))
 		t22 := int32(load32(mem, uint64(uint32(v1))+4))
 		t23 := int32(load32(mem, uint64(uint32(t22))+12))
-		t24 := m.Mt0[uint(t23)].(func(int32, int32, int32) int32)(t21, int32(586944), int32(4))
+		t24 := m.Mt0[uint(t23)].(func(int32, int32, int32) int32)(t21, int32(587456), int32(4))
 		v3 = t24
 	}
 l1:
 	m.Mg0 = v2 + int32(48)
 	return v3
 }
-func (m *Module) Mfn1466(v0 int32) {
+func (m *Module) Mfn1488(v0 int32) {
 	var v1, v2, v3, v4, v5, v6 int32
 	v1 = int32(0)
 	mem := m.Mmemory
@@ -17233,7 +18306,7 @@ func (m *Module) Mfn1466(v0 int32) {
 	l18:
 		if v3 != 0 {
 			if v4&int32(1) == 0 {
-				m.Mfn132(int32(576988))
+				m.Mfn133(int32(577500))
 				mem = m.Mmemory
 				panic("wasm2go: unreachable")
 			}
@@ -17275,7 +18348,7 @@ func (m *Module) Mfn1466(v0 int32) {
 							}
 							m.Mfn10(t14, p13, int32(4))
 							mem = m.Mmemory
-							m.Mfn132(int32(576664))
+							m.Mfn133(int32(577176))
 							mem = m.Mmemory
 							panic("wasm2go: unreachable")
 						}
@@ -17387,10 +18460,10 @@ func (m *Module) Mfn1466(v0 int32) {
 		m.Mfn10(t23, p22, int32(4))
 	}
 }
-func (m *Module) Mfn1465(v0 int32) {
-	m.Mfn1466(v0)
+func (m *Module) Mfn1487(v0 int32) {
+	m.Mfn1488(v0)
 }
-func (m *Module) Mfn1468(v0 int32) int32 {
+func (m *Module) Mfn1490(v0 int32) int32 {
 	var v1, v2, v3 int32
 	mem := m.Mmemory
 	{
@@ -17433,7 +18506,7 @@ l0:
 	}
 	return p5
 }
-func (m *Module) Mfn1467(v0, v1 int32) int32 {
+func (m *Module) Mfn1489(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(64)
@@ -17442,7 +18515,7 @@ func (m *Module) Mfn1467(v0, v1 int32) int32 {
 	t1 := int32(load32(mem, uint64(uint32(v1))))
 	t2 := int32(load32(mem, uint64(uint32(v1))+4))
 	t3 := int32(load32(mem, uint64(uint32(t2))+12))
-	t4 := m.Mt0[uint(t3)].(func(int32, int32, int32) int32)(t1, int32(576739), int32(1))
+	t4 := m.Mt0[uint(t3)].(func(int32, int32, int32) int32)(t1, int32(577251), int32(1))
 	mem = m.Mmemory
 	v3 = t4
 	mem[uint64(uint32(v2))+19] = byte(i32(1))
@@ -17478,17 +18551,17 @@ func (m *Module) Mfn1467(v0, v1 int32) int32 {
 l9:
 	{
 		if v1 == 0 {
-			t24 := m.Mfn535(v2 + int32(12))
+			t24 := m.Mfn548(v2 + int32(12))
 			v1 = t24
 			m.Mg0 = v2 + int32(64)
 			return v1
 		}
 		store32(mem, uint64(uint32(v2))+52, uint32(v1+int32(-1)))
-		t12 := m.Mfn1468(v2 + int32(20))
+		t12 := m.Mfn1490(v2 + int32(20))
 		mem = m.Mmemory
 		v5 = t12
 		if v5 == 0 {
-			m.Mfn132(int32(576824))
+			m.Mfn133(int32(577336))
 			panic("wasm2go: unreachable")
 		}
 		t13 := int32(load32(mem, uint64(uint32(v5))+4))
@@ -17511,7 +18584,7 @@ l9:
 			t18 := int32(load32(mem, uint64(uint32(v3))))
 			v0 = t18
 			if v0 == 0 {
-				m.Mfn132(int32(576776))
+				m.Mfn133(int32(577288))
 				panic("wasm2go: unreachable")
 			}
 			v1 = v1 + int32(1)
@@ -17549,14 +18622,14 @@ l9:
 		store32(mem, uint64(uint32(v5)), uint32(v6))
 		store32(mem, uint64(uint32(v2))+56, uint32(v0+v4*int32(12)+int32(4)))
 		store32(mem, uint64(uint32(v2))+60, uint32(v0+v4+int32(140)))
-		_ = m.Mfn534(v2+int32(12), v2+int32(56), int32(56), v2+int32(60), int32(99))
+		_ = m.Mfn547(v2+int32(12), v2+int32(56), int32(56), v2+int32(60), int32(99))
 		mem = m.Mmemory
 		t23 := int32(load32(mem, uint64(uint32(v2))+52))
 		v1 = t23
 		goto l9
 	}
 }
-func (m *Module) Mfn1469(v0 int32) {
+func (m *Module) Mfn1491(v0 int32) {
 	mem := m.Mmemory
 	{
 		t0 := int32(load32(mem, uint64(uint32(v0))+8))
@@ -17568,7 +18641,7 @@ func (m *Module) Mfn1469(v0 int32) {
 		m.Mfn41(t1, t2, int32(1), int32(1))
 	}
 }
-func (m *Module) Mfn1470(v0, v1 int32) int32 {
+func (m *Module) Mfn1492(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -17581,7 +18654,7 @@ func (m *Module) Mfn1470(v0, v1 int32) int32 {
 				goto l0
 			}
 			store32(mem, uint64(uint32(v2))+12, uint32(v0))
-			t2 := m.Mfn514(v1, int32(586948), int32(4), v2+int32(12), int32(151))
+			t2 := m.Mfn527(v1, int32(587460), int32(4), v2+int32(12), int32(151))
 			mem = m.Mmemory
 			v0 = t2
 			goto l1
@@ -17590,14 +18663,14 @@ func (m *Module) Mfn1470(v0, v1 int32) int32 {
 		t3 := int32(load32(mem, uint64(uint32(v1))))
 		t4 := int32(load32(mem, uint64(uint32(v1))+4))
 		t5 := int32(load32(mem, uint64(uint32(t4))+12))
-		t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(586944), int32(4))
+		t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(587456), int32(4))
 		v0 = t6
 	}
 l1:
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1471(v0, v1 int32) int32 {
+func (m *Module) Mfn1493(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(64)
@@ -17605,25 +18678,25 @@ func (m *Module) Mfn1471(v0, v1 int32) int32 {
 	mem := m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v0))))
 	v0 = t1
-	store32(mem, uint64(uint32(v2))+56, uint32(293548))
-	store32(mem, uint64(uint32(v2))+48, uint32(569508))
+	store32(mem, uint64(uint32(v2))+56, uint32(293804))
+	store32(mem, uint64(uint32(v2))+48, uint32(570008))
 	store32(mem, uint64(uint32(v2))+44, uint32(v0+int32(56)))
-	store32(mem, uint64(uint32(v2))+40, uint32(570728))
+	store32(mem, uint64(uint32(v2))+40, uint32(571228))
 	store32(mem, uint64(uint32(v2))+36, uint32(v0))
-	store32(mem, uint64(uint32(v2))+32, uint32(569396))
+	store32(mem, uint64(uint32(v2))+32, uint32(569896))
 	store32(mem, uint64(uint32(v2))+28, uint32(v0+int32(48)))
-	store32(mem, uint64(uint32(v2))+24, uint32(569380))
+	store32(mem, uint64(uint32(v2))+24, uint32(569880))
 	store32(mem, uint64(uint32(v2))+20, uint32(v0+int32(64)))
-	store32(mem, uint64(uint32(v2))+16, uint32(569492))
+	store32(mem, uint64(uint32(v2))+16, uint32(569992))
 	store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(16)))
 	store32(mem, uint64(uint32(v2))+60, uint32(v0+int32(76)))
 	store32(mem, uint64(uint32(v2))+52, uint32(v2+int32(60)))
-	t2 := m.Mfn544(v1, int32(572948), int32(7), int32(572900), int32(6), v2+int32(12), int32(6))
+	t2 := m.Mfn557(v1, int32(573452), int32(7), int32(573404), int32(6), v2+int32(12), int32(6))
 	v0 = t2
 	m.Mg0 = v2 + int32(64)
 	return v0
 }
-func (m *Module) Mfn1487(v0 int32) {
+func (m *Module) Mfn1509(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+32))
@@ -17651,7 +18724,7 @@ l0:
 		m.Mfn41(v1, t5, int32(1), int32(1))
 	}
 }
-func (m *Module) Mfn1485(v0 int32) {
+func (m *Module) Mfn1507(v0 int32) {
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+8))
 	t1 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -17661,7 +18734,7 @@ func (m *Module) Mfn1485(v0 int32) {
 	t3 := int32(load32(mem, uint64(uint32(v0))+24))
 	m.Mfn41(t2, t3, int32(1), int32(1))
 }
-func (m *Module) Mfn1484(v0 int32) {
+func (m *Module) Mfn1506(v0 int32) {
 	var v1, v2, v3 int32
 	t0 := int32(load32(m.Mmemory, uint64(uint32(v0))+4))
 	v1 = t0
@@ -17673,7 +18746,7 @@ func (m *Module) Mfn1484(v0 int32) {
 		}
 		v3 = v1
 	l1:
-		m.Mfn1485(v3)
+		m.Mfn1507(v3)
 		v3 = v3 + int32(32)
 		v2 = v2 + int32(-1)
 		if v2 != 0 {
@@ -17684,7 +18757,7 @@ l0:
 	t2 := int32(load32(m.Mmemory, uint64(uint32(v0))))
 	m.Mfn41(t2, v1, int32(8), int32(32))
 }
-func (m *Module) Mfn1489(v0 int32) {
+func (m *Module) Mfn1511(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+160))
@@ -17695,9 +18768,9 @@ func (m *Module) Mfn1489(v0 int32) {
 	t3 := int32(load32(mem, uint64(uint32(v0))+176))
 	m.Mfn41(t2, t3, int32(1), int32(1))
 	mem = m.Mmemory
-	m.Mfn1487(v0)
+	m.Mfn1509(v0)
 	mem = m.Mmemory
-	m.Mfn1484(v0 + int32(184))
+	m.Mfn1506(v0 + int32(184))
 	mem = m.Mmemory
 	{
 		t4 := int32(load32(mem, uint64(uint32(v0))+208))
@@ -17714,9 +18787,9 @@ l0:
 	t7 := int32(load32(mem, uint64(uint32(v0))+200))
 	m.Mfn41(t6, t7, int32(1), int32(1))
 }
-func (m *Module) Mfn1480(v0 int32) {
+func (m *Module) Mfn1502(v0 int32) {
 	var v1 int32
-	m.Mfn1489(v0 + int32(8))
+	m.Mfn1511(v0 + int32(8))
 	mem := m.Mmemory
 	{
 		if v0 == int32(-1) {
@@ -17732,7 +18805,7 @@ func (m *Module) Mfn1480(v0 int32) {
 		m.Mfn10(v0, int32(232), int32(8))
 	}
 }
-func (m *Module) Mfn1477(v0 int32) {
+func (m *Module) Mfn1499(v0 int32) {
 	var v1, v2, v3, v4, v5, v6, v7 int32
 	v1 = int32(0)
 	mem := m.Mmemory
@@ -17759,7 +18832,7 @@ l1:
 	l20:
 		if v3 != 0 {
 			if v4&int32(1) == 0 {
-				m.Mfn132(int32(576988))
+				m.Mfn133(int32(577500))
 				mem = m.Mmemory
 				panic("wasm2go: unreachable")
 			}
@@ -17801,7 +18874,7 @@ l1:
 							}
 							m.Mfn10(t12, p11, int32(8))
 							mem = m.Mmemory
-							m.Mfn132(int32(576664))
+							m.Mfn133(int32(577176))
 							mem = m.Mmemory
 							panic("wasm2go: unreachable")
 						}
@@ -17928,7 +19001,7 @@ l3:
 		m.Mfn10(v0, int32(20), int32(4))
 	}
 }
-func (m *Module) Mfn1473(v0 int32) {
+func (m *Module) Mfn1495(v0 int32) {
 	var v1, v2 int32
 	mem := m.Mmemory
 	{
@@ -17944,7 +19017,7 @@ func (m *Module) Mfn1473(v0 int32) {
 		if v2 != int32(1) {
 			goto l0
 		}
-		m.Mfn1480(v1)
+		m.Mfn1502(v1)
 		mem = m.Mmemory
 	}
 l0:
@@ -17961,16 +19034,16 @@ l0:
 	if v1 != int32(1) {
 		return
 	}
-	m.Mfn1477(v0)
+	m.Mfn1499(v0)
 }
-func (m *Module) Mfn1472(v0 int32) {
+func (m *Module) Mfn1494(v0 int32) {
 	t0 := int32(load32(m.Mmemory, uint64(uint32(v0))+24))
 	if t0 == int32(-1) {
 		return
 	}
-	m.Mfn1473(v0)
+	m.Mfn1495(v0)
 }
-func (m *Module) Mfn1474(v0, v1 int32) int32 {
+func (m *Module) Mfn1496(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -17983,7 +19056,7 @@ func (m *Module) Mfn1474(v0, v1 int32) int32 {
 				goto l0
 			}
 			store32(mem, uint64(uint32(v2))+12, uint32(v0))
-			t2 := m.Mfn514(v1, int32(586948), int32(4), v2+int32(12), int32(152))
+			t2 := m.Mfn527(v1, int32(587460), int32(4), v2+int32(12), int32(152))
 			mem = m.Mmemory
 			v0 = t2
 			goto l1
@@ -17992,14 +19065,14 @@ func (m *Module) Mfn1474(v0, v1 int32) int32 {
 		t3 := int32(load32(mem, uint64(uint32(v1))))
 		t4 := int32(load32(mem, uint64(uint32(v1))+4))
 		t5 := int32(load32(mem, uint64(uint32(t4))+12))
-		t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(586944), int32(4))
+		t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(587456), int32(4))
 		v0 = t6
 	}
 l1:
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1475(v0, v1 int32) int32 {
+func (m *Module) Mfn1497(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(64)
@@ -18007,25 +19080,25 @@ func (m *Module) Mfn1475(v0, v1 int32) int32 {
 	mem := m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v0))))
 	v0 = t1
-	store32(mem, uint64(uint32(v2))+56, uint32(293548))
-	store32(mem, uint64(uint32(v2))+48, uint32(569508))
+	store32(mem, uint64(uint32(v2))+56, uint32(293804))
+	store32(mem, uint64(uint32(v2))+48, uint32(570008))
 	store32(mem, uint64(uint32(v2))+44, uint32(v0+int32(8)))
-	store32(mem, uint64(uint32(v2))+40, uint32(572096))
+	store32(mem, uint64(uint32(v2))+40, uint32(572600))
 	store32(mem, uint64(uint32(v2))+36, uint32(v0+int32(20)))
-	store32(mem, uint64(uint32(v2))+32, uint32(569508))
+	store32(mem, uint64(uint32(v2))+32, uint32(570008))
 	store32(mem, uint64(uint32(v2))+28, uint32(v0))
-	store32(mem, uint64(uint32(v2))+24, uint32(569380))
+	store32(mem, uint64(uint32(v2))+24, uint32(569880))
 	store32(mem, uint64(uint32(v2))+20, uint32(v0+int32(24)))
-	store32(mem, uint64(uint32(v2))+16, uint32(572080))
+	store32(mem, uint64(uint32(v2))+16, uint32(572584))
 	store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(16)))
 	store32(mem, uint64(uint32(v2))+60, uint32(v0+int32(36)))
 	store32(mem, uint64(uint32(v2))+52, uint32(v2+int32(60)))
-	t2 := m.Mfn544(v1, int32(572180), int32(4), int32(572132), int32(6), v2+int32(12), int32(6))
+	t2 := m.Mfn557(v1, int32(572684), int32(4), int32(572636), int32(6), v2+int32(12), int32(6))
 	v0 = t2
 	m.Mg0 = v2 + int32(64)
 	return v0
 }
-func (m *Module) Mfn1476(v0 int32) {
+func (m *Module) Mfn1498(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
@@ -18037,9 +19110,9 @@ func (m *Module) Mfn1476(v0 int32) {
 	if v1 != int32(1) {
 		return
 	}
-	m.Mfn1477(v0)
+	m.Mfn1499(v0)
 }
-func (m *Module) Mfn1478(v0, v1 int32) int32 {
+func (m *Module) Mfn1500(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -18050,7 +19123,7 @@ func (m *Module) Mfn1478(v0, v1 int32) int32 {
 	t2 := int32(load32(mem, uint64(uint32(v1))))
 	t3 := int32(load32(mem, uint64(uint32(v1))+4))
 	t4 := int32(load32(mem, uint64(uint32(t3))+12))
-	t5 := m.Mt0[uint(t4)].(func(int32, int32, int32) int32)(t2, int32(576739), int32(1))
+	t5 := m.Mt0[uint(t4)].(func(int32, int32, int32) int32)(t2, int32(577251), int32(1))
 	mem = m.Mmemory
 	v4 = t5
 	mem[uint64(uint32(v2))+7] = byte(i32(1))
@@ -18083,13 +19156,13 @@ l1:
 	v1 = p9
 l15:
 	if v5 == 0 {
-		t17 := m.Mfn535(v2)
+		t17 := m.Mfn548(v2)
 		v1 = t17
 		m.Mg0 = v2 + int32(16)
 		return v1
 	}
 	if v1&int32(1) == 0 {
-		m.Mfn132(int32(576824))
+		m.Mfn133(int32(577336))
 		panic("wasm2go: unreachable")
 	}
 	if v0 == 0 {
@@ -18129,7 +19202,7 @@ l11:
 		t12 := int32(load32(mem, uint64(uint32(v0))+88))
 		v4 = t12
 		if v4 == 0 {
-			m.Mfn132(int32(576776))
+			m.Mfn133(int32(577288))
 			panic("wasm2go: unreachable")
 		}
 		v1 = v1 + int32(1)
@@ -18165,13 +19238,13 @@ l13:
 	v5 = v5 + int32(-1)
 	store32(mem, uint64(uint32(v2))+8, uint32(v4+v6*int32(12)+int32(92)))
 	store32(mem, uint64(uint32(v2))+12, uint32(v4+v6<<3))
-	_ = m.Mfn534(v2, v2+int32(8), int32(56), v2+int32(12), int32(88))
+	_ = m.Mfn547(v2, v2+int32(8), int32(56), v2+int32(12), int32(88))
 	mem = m.Mmemory
 	v4 = int32(0)
 	v1 = int32(1)
 	goto l15
 }
-func (m *Module) Mfn1479(v0 int32) {
+func (m *Module) Mfn1501(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
@@ -18187,10 +19260,10 @@ func (m *Module) Mfn1479(v0 int32) {
 		if v1 != int32(1) {
 			return
 		}
-		m.Mfn1480(v0)
+		m.Mfn1502(v0)
 	}
 }
-func (m *Module) Mfn1481(v0, v1 int32) int32 {
+func (m *Module) Mfn1503(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -18203,7 +19276,7 @@ func (m *Module) Mfn1481(v0, v1 int32) int32 {
 				goto l0
 			}
 			store32(mem, uint64(uint32(v2))+12, uint32(v0))
-			t2 := m.Mfn514(v1, int32(586948), int32(4), v2+int32(12), int32(153))
+			t2 := m.Mfn527(v1, int32(587460), int32(4), v2+int32(12), int32(153))
 			mem = m.Mmemory
 			v0 = t2
 			goto l1
@@ -18212,14 +19285,14 @@ func (m *Module) Mfn1481(v0, v1 int32) int32 {
 		t3 := int32(load32(mem, uint64(uint32(v1))))
 		t4 := int32(load32(mem, uint64(uint32(v1))+4))
 		t5 := int32(load32(mem, uint64(uint32(t4))+12))
-		t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(586944), int32(4))
+		t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(587456), int32(4))
 		v0 = t6
 	}
 l1:
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1482(v0, v1 int32) int32 {
+func (m *Module) Mfn1504(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(128)
@@ -18228,41 +19301,41 @@ func (m *Module) Mfn1482(v0, v1 int32) int32 {
 	t1 := int32(load32(mem, uint64(uint32(v0))))
 	t2 := int32(load32(mem, uint64(uint32(t1))))
 	v0 = t2
-	store32(mem, uint64(uint32(v2))+120, uint32(571732))
-	store32(mem, uint64(uint32(v2))+112, uint32(571604))
+	store32(mem, uint64(uint32(v2))+120, uint32(572236))
+	store32(mem, uint64(uint32(v2))+112, uint32(572108))
 	store32(mem, uint64(uint32(v2))+108, uint32(v0+int32(128)))
-	store32(mem, uint64(uint32(v2))+104, uint32(570728))
+	store32(mem, uint64(uint32(v2))+104, uint32(571228))
 	store32(mem, uint64(uint32(v2))+100, uint32(v0+int32(80)))
-	store32(mem, uint64(uint32(v2))+96, uint32(571604))
+	store32(mem, uint64(uint32(v2))+96, uint32(572108))
 	store32(mem, uint64(uint32(v2))+92, uint32(v0+int32(112)))
-	store32(mem, uint64(uint32(v2))+88, uint32(571604))
+	store32(mem, uint64(uint32(v2))+88, uint32(572108))
 	store32(mem, uint64(uint32(v2))+84, uint32(v0+int32(96)))
-	store32(mem, uint64(uint32(v2))+80, uint32(569380))
+	store32(mem, uint64(uint32(v2))+80, uint32(569880))
 	store32(mem, uint64(uint32(v2))+76, uint32(v0+int32(204)))
-	store32(mem, uint64(uint32(v2))+72, uint32(569540))
+	store32(mem, uint64(uint32(v2))+72, uint32(570040))
 	store32(mem, uint64(uint32(v2))+68, uint32(v0+int32(216)))
-	store32(mem, uint64(uint32(v2))+64, uint32(569612))
+	store32(mem, uint64(uint32(v2))+64, uint32(570112))
 	store32(mem, uint64(uint32(v2))+60, uint32(v0+int32(229)))
-	store32(mem, uint64(uint32(v2))+56, uint32(569612))
+	store32(mem, uint64(uint32(v2))+56, uint32(570112))
 	store32(mem, uint64(uint32(v2))+52, uint32(v0+int32(228)))
-	store32(mem, uint64(uint32(v2))+48, uint32(569396))
+	store32(mem, uint64(uint32(v2))+48, uint32(569896))
 	store32(mem, uint64(uint32(v2))+44, uint32(v0+int32(160)))
-	store32(mem, uint64(uint32(v2))+40, uint32(573452))
+	store32(mem, uint64(uint32(v2))+40, uint32(573964))
 	store32(mem, uint64(uint32(v2))+36, uint32(v0+int32(192)))
-	store32(mem, uint64(uint32(v2))+32, uint32(573436))
+	store32(mem, uint64(uint32(v2))+32, uint32(573948))
 	store32(mem, uint64(uint32(v2))+28, uint32(v0+int32(8)))
-	store32(mem, uint64(uint32(v2))+24, uint32(569380))
+	store32(mem, uint64(uint32(v2))+24, uint32(569880))
 	store32(mem, uint64(uint32(v2))+20, uint32(v0+int32(180)))
-	store32(mem, uint64(uint32(v2))+16, uint32(569380))
+	store32(mem, uint64(uint32(v2))+16, uint32(569880))
 	store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(168)))
 	store32(mem, uint64(uint32(v2))+124, uint32(v0+int32(144)))
 	store32(mem, uint64(uint32(v2))+116, uint32(v2+int32(124)))
-	t3 := m.Mfn544(v1, int32(573624), int32(6), int32(573512), int32(14), v2+int32(12), int32(14))
+	t3 := m.Mfn557(v1, int32(574136), int32(6), int32(574024), int32(14), v2+int32(12), int32(14))
 	v0 = t3
 	m.Mg0 = v2 + int32(128)
 	return v0
 }
-func (m *Module) Mfn1483(v0, v1 int32) int32 {
+func (m *Module) Mfn1505(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -18282,7 +19355,7 @@ func (m *Module) Mfn1483(v0, v1 int32) int32 {
 			v5 = t3
 			t5 := int32(load32(mem, uint64(uint32(v5))+12))
 			v6 = t5
-			t6 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t4, int32(586948), int32(4))
+			t6 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(t4, int32(587460), int32(4))
 			mem = m.Mmemory
 			if t6 != 0 {
 				goto l1
@@ -18294,14 +19367,14 @@ func (m *Module) Mfn1483(v0, v1 int32) int32 {
 						goto l2
 					}
 					v3 = int32(1)
-					t8 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158195), int32(1))
+					t8 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158419), int32(1))
 					mem = m.Mmemory
 					if t8 != 0 {
 						goto l1
 					}
 					t9 := int32(load32(mem, uint64(uint32(v0))+4))
 					t10 := int32(load32(mem, uint64(uint32(v0))+8))
-					t11 := m.Mfn501(t9, t10, v4, v5)
+					t11 := m.Mfn514(t9, t10, v4, v5)
 					mem = m.Mmemory
 					if t11 == 0 {
 						goto l3
@@ -18309,7 +19382,7 @@ func (m *Module) Mfn1483(v0, v1 int32) int32 {
 					goto l1
 				}
 			l2:
-				t12 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158196), int32(2))
+				t12 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158420), int32(2))
 				mem = m.Mmemory
 				if t12 != 0 {
 					goto l1
@@ -18321,19 +19394,19 @@ func (m *Module) Mfn1483(v0, v1 int32) int32 {
 				store32(mem, uint64(uint32(v2))+8, uint32(v2+int32(15)))
 				t13 := int32(load32(mem, uint64(uint32(v0))+4))
 				t14 := int32(load32(mem, uint64(uint32(v0))+8))
-				t15 := m.Mfn501(t13, t14, v2, int32(158428))
+				t15 := m.Mfn514(t13, t14, v2, int32(158652))
 				mem = m.Mmemory
 				if t15 != 0 {
 					goto l1
 				}
-				t16 := m.Mfn520(v2, int32(576740), int32(2))
+				t16 := m.Mfn533(v2, int32(577252), int32(2))
 				mem = m.Mmemory
 				if t16 != 0 {
 					goto l1
 				}
 			}
 		l3:
-			t17 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158194), int32(1))
+			t17 := m.Mt0[uint(v6)].(func(int32, int32, int32) int32)(v4, int32(158418), int32(1))
 			mem = m.Mmemory
 			v3 = t17
 			goto l1
@@ -18342,14 +19415,14 @@ func (m *Module) Mfn1483(v0, v1 int32) int32 {
 		t18 := int32(load32(mem, uint64(uint32(v1))))
 		t19 := int32(load32(mem, uint64(uint32(v1))+4))
 		t20 := int32(load32(mem, uint64(uint32(t19))+12))
-		t21 := m.Mt0[uint(t20)].(func(int32, int32, int32) int32)(t18, int32(586944), int32(4))
+		t21 := m.Mt0[uint(t20)].(func(int32, int32, int32) int32)(t18, int32(587456), int32(4))
 		v3 = t21
 	}
 l1:
 	m.Mg0 = v2 + int32(16)
 	return v3
 }
-func (m *Module) Mfn1486(v0, v1 int32) int32 {
+func (m *Module) Mfn1508(v0, v1 int32) int32 {
 	var v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -18363,7 +19436,7 @@ func (m *Module) Mfn1486(v0, v1 int32) int32 {
 	t3 := int32(load32(mem, uint64(uint32(v1))))
 	t4 := int32(load32(mem, uint64(uint32(v1))+4))
 	t5 := int32(load32(mem, uint64(uint32(t4))+12))
-	t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(576738), int32(1))
+	t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(577250), int32(1))
 	mem = m.Mmemory
 	v5 = t6
 	mem[uint64(uint32(v2))+9] = byte(i32(0))
@@ -18377,7 +19450,7 @@ func (m *Module) Mfn1486(v0, v1 int32) int32 {
 			v1 = v4 << 5
 		l1:
 			store32(mem, uint64(uint32(v2))+12, uint32(v3))
-			_ = m.Mfn533(v2+int32(4), v2+int32(12), int32(154))
+			_ = m.Mfn546(v2+int32(4), v2+int32(12), int32(154))
 			mem = m.Mmemory
 			v3 = v3 + int32(32)
 			v1 = v1 + int32(-32)
@@ -18401,25 +19474,25 @@ func (m *Module) Mfn1486(v0, v1 int32) int32 {
 		t10 := int32(load32(mem, uint64(uint32(v3))))
 		t11 := int32(load32(mem, uint64(uint32(v3))+4))
 		t12 := int32(load32(mem, uint64(uint32(t11))+12))
-		t13 := m.Mt0[uint(t12)].(func(int32, int32, int32) int32)(t10, int32(576744), int32(1))
+		t13 := m.Mt0[uint(t12)].(func(int32, int32, int32) int32)(t10, int32(577256), int32(1))
 		v0 = t13
 	}
 l3:
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1488(v0, v1 int32) int32 {
+func (m *Module) Mfn1510(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
 	m.Mg0 = v2
 	store32(m.Mmemory, uint64(uint32(v2))+12, uint32(v0+int32(16)))
-	t1 := m.Mfn543(v1, int32(569588), int32(4), int32(459496), int32(3), v0+int32(32), int32(30), int32(569422), int32(6), v0+int32(44), int32(155), int32(491040), int32(7), v0+int32(56), int32(155), int32(569592), int32(11), v0, int32(89), int32(569603), int32(7), v2+int32(12), int32(84))
+	t1 := m.Mfn556(v1, int32(570088), int32(4), int32(460032), int32(3), v0+int32(32), int32(30), int32(569922), int32(6), v0+int32(44), int32(155), int32(491799), int32(7), v0+int32(56), int32(155), int32(570092), int32(11), v0, int32(89), int32(570103), int32(7), v2+int32(12), int32(84))
 	v0 = t1
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1490(v0, v1 int32) {
+func (m *Module) Mfn1512(v0, v1 int32) {
 	var v2, v3 int32
 	var v4 int64
 	var v5, v6 int32
@@ -18476,7 +19549,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v5))
 	store32(mem, uint64(uint32(v0)), uint32(v3))
 }
-func (m *Module) Mfn1491(v0, v1 int32) int32 {
+func (m *Module) Mfn1513(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -18486,12 +19559,12 @@ func (m *Module) Mfn1491(v0, v1 int32) int32 {
 	t2 := v2
 	v0 = t1
 	store32(mem, uint64(uint32(t2))+12, uint32(v0+int32(136)))
-	t3 := m.Mfn543(v1, int32(570643), int32(4), int32(571129), int32(5), v0+int32(16), int32(156), int32(571134), int32(7), v0+int32(104), int32(157), int32(571141), int32(5), v0, int32(158), int32(571146), int32(7), v0+int32(120), int32(159), int32(571153), int32(10), v2+int32(12), int32(160))
+	t3 := m.Mfn556(v1, int32(571143), int32(4), int32(571633), int32(5), v0+int32(16), int32(156), int32(571638), int32(7), v0+int32(104), int32(157), int32(571645), int32(5), v0, int32(158), int32(571650), int32(7), v0+int32(120), int32(159), int32(571657), int32(10), v2+int32(12), int32(160))
 	v0 = t3
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1492(v0, v1 int32) int32 {
+func (m *Module) Mfn1514(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -18504,7 +19577,7 @@ func (m *Module) Mfn1492(v0, v1 int32) int32 {
 				goto l0
 			}
 			store32(mem, uint64(uint32(v2))+12, uint32(v0))
-			t2 := m.Mfn514(v1, int32(586948), int32(4), v2+int32(12), int32(161))
+			t2 := m.Mfn527(v1, int32(587460), int32(4), v2+int32(12), int32(161))
 			mem = m.Mmemory
 			v0 = t2
 			goto l1
@@ -18513,14 +19586,14 @@ func (m *Module) Mfn1492(v0, v1 int32) int32 {
 		t3 := int32(load32(mem, uint64(uint32(v1))))
 		t4 := int32(load32(mem, uint64(uint32(v1))+4))
 		t5 := int32(load32(mem, uint64(uint32(t4))+12))
-		t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(586944), int32(4))
+		t6 := m.Mt0[uint(t5)].(func(int32, int32, int32) int32)(t3, int32(587456), int32(4))
 		v0 = t6
 	}
 l1:
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1493(v0, v1 int32) int32 {
+func (m *Module) Mfn1515(v0, v1 int32) int32 {
 	var v2, v3 int32
 	var v4 int64
 	t0 := m.Mg0
@@ -18530,7 +19603,7 @@ func (m *Module) Mfn1493(v0, v1 int32) int32 {
 	t1 := int32(load32(mem, uint64(uint32(v1))))
 	t2 := int32(load32(mem, uint64(uint32(v1))+4))
 	t3 := int32(load32(mem, uint64(uint32(t2))+12))
-	t4 := m.Mt0[uint(t3)].(func(int32, int32, int32) int32)(t1, int32(576739), int32(1))
+	t4 := m.Mt0[uint(t3)].(func(int32, int32, int32) int32)(t1, int32(577251), int32(1))
 	mem = m.Mmemory
 	v3 = t4
 	mem[uint64(uint32(v2))+23] = byte(i32(1))
@@ -18551,12 +19624,12 @@ func (m *Module) Mfn1493(v0, v1 int32) int32 {
 	store64(mem, uint64(uint32(v2))+24, uint64((v4^int64(-1))&int64(-0x7f7f7f7f7f7f7f80)))
 l1:
 	{
-		m.Mfn1499(v2+int32(8), v2+int32(24))
+		m.Mfn1521(v2+int32(8), v2+int32(24))
 		mem = m.Mmemory
 		t9 := int32(load32(mem, uint64(uint32(v2))+8))
 		v1 = t9
 		if v1 == 0 {
-			t12 := m.Mfn535(v2 + int32(16))
+			t12 := m.Mfn548(v2 + int32(16))
 			v1 = t12
 			m.Mg0 = v2 + int32(64)
 			return v1
@@ -18565,12 +19638,12 @@ l1:
 		v0 = t10
 		store32(mem, uint64(uint32(v2))+56, uint32(v1))
 		store32(mem, uint64(uint32(v2))+60, uint32(v0))
-		_ = m.Mfn534(v2+int32(16), v2+int32(56), int32(123), v2+int32(60), int32(161))
+		_ = m.Mfn547(v2+int32(16), v2+int32(56), int32(123), v2+int32(60), int32(161))
 		mem = m.Mmemory
 		goto l1
 	}
 }
-func (m *Module) Mfn1494(v0, v1 int32) int32 {
+func (m *Module) Mfn1516(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -18580,7 +19653,7 @@ func (m *Module) Mfn1494(v0, v1 int32) int32 {
 	t1 := int32(load32(mem, uint64(uint32(v1))))
 	t2 := int32(load32(mem, uint64(uint32(v1))+4))
 	t3 := int32(load32(mem, uint64(uint32(t2))+12))
-	t4 := m.Mt0[uint(t3)].(func(int32, int32, int32) int32)(t1, int32(576738), int32(1))
+	t4 := m.Mt0[uint(t3)].(func(int32, int32, int32) int32)(t1, int32(577250), int32(1))
 	mem = m.Mmemory
 	v4 = t4
 	mem[uint64(uint32(v2))+9] = byte(i32(0))
@@ -18644,7 +19717,7 @@ l2:
 	}
 l3:
 	store32(mem, uint64(uint32(v2))+12, uint32(v0))
-	_ = m.Mfn533(v2+int32(4), v2+int32(12), int32(162))
+	_ = m.Mfn546(v2+int32(4), v2+int32(12), int32(162))
 	mem = m.Mmemory
 	v0 = v0 + int32(88)
 	v4 = v1
@@ -18663,14 +19736,14 @@ l4:
 		t16 := int32(load32(mem, uint64(uint32(v0))))
 		t17 := int32(load32(mem, uint64(uint32(v0))+4))
 		t18 := int32(load32(mem, uint64(uint32(t17))+12))
-		t19 := m.Mt0[uint(t18)].(func(int32, int32, int32) int32)(t16, int32(576744), int32(1))
+		t19 := m.Mt0[uint(t18)].(func(int32, int32, int32) int32)(t16, int32(577256), int32(1))
 		v0 = t19
 	}
 l6:
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1495(v0, v1 int32) int32 {
+func (m *Module) Mfn1517(v0, v1 int32) int32 {
 	var v2, v3 int32
 	var v4 int64
 	var v5 int32
@@ -18681,7 +19754,7 @@ func (m *Module) Mfn1495(v0, v1 int32) int32 {
 	t1 := int32(load32(mem, uint64(uint32(v1))))
 	t2 := int32(load32(mem, uint64(uint32(v1))+4))
 	t3 := int32(load32(mem, uint64(uint32(t2))+12))
-	t4 := m.Mt0[uint(t3)].(func(int32, int32, int32) int32)(t1, int32(576739), int32(1))
+	t4 := m.Mt0[uint(t3)].(func(int32, int32, int32) int32)(t1, int32(577251), int32(1))
 	mem = m.Mmemory
 	v3 = t4
 	mem[uint64(uint32(v2))+7] = byte(i32(1))
@@ -18698,7 +19771,7 @@ func (m *Module) Mfn1495(v0, v1 int32) int32 {
 l3:
 	{
 		if v5 == 0 {
-			t11 := m.Mfn535(v2)
+			t11 := m.Mfn548(v2)
 			v1 = t11
 			m.Mg0 = v2 + int32(16)
 			return v1
@@ -18723,14 +19796,14 @@ l3:
 		v0 = v1 + (int32(0)-int32(uint32(int64(bits.TrailingZeros64(uint64(v4))))>>3))*int32(40)
 		store32(mem, uint64(uint32(t9))+8, uint32(v0+int32(-40)))
 		store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(-8)))
-		_ = m.Mfn534(v2, v2+int32(8), int32(123), v2+int32(12), int32(163))
+		_ = m.Mfn547(v2, v2+int32(8), int32(123), v2+int32(12), int32(163))
 		mem = m.Mmemory
 		v5 = v5 + int32(-1)
 		v4 = (v4 + int64(-1)) & v4
 		goto l3
 	}
 }
-func (m *Module) Mfn1496(v0, v1 int32) int32 {
+func (m *Module) Mfn1518(v0, v1 int32) int32 {
 	var v2, v3 int32
 	var v4 int64
 	var v5 int32
@@ -18743,7 +19816,7 @@ func (m *Module) Mfn1496(v0, v1 int32) int32 {
 	t2 := int32(load32(mem, uint64(uint32(v1))))
 	t3 := int32(load32(mem, uint64(uint32(v1))+4))
 	t4 := int32(load32(mem, uint64(uint32(t3))+12))
-	t5 := m.Mt0[uint(t4)].(func(int32, int32, int32) int32)(t2, int32(576739), int32(1))
+	t5 := m.Mt0[uint(t4)].(func(int32, int32, int32) int32)(t2, int32(577251), int32(1))
 	mem = m.Mmemory
 	v0 = t5
 	mem[uint64(uint32(v2))+7] = byte(i32(1))
@@ -18760,7 +19833,7 @@ func (m *Module) Mfn1496(v0, v1 int32) int32 {
 l3:
 	{
 		if v5 == 0 {
-			t12 := m.Mfn535(v2)
+			t12 := m.Mfn548(v2)
 			v1 = t12
 			m.Mg0 = v2 + int32(16)
 			return v1
@@ -18785,14 +19858,14 @@ l3:
 		v3 = v1 - int32(int64(bits.TrailingZeros64(uint64(v4))))<<2&int32(480)
 		store32(mem, uint64(uint32(t10))+8, uint32(v3+int32(-32)))
 		store32(mem, uint64(uint32(v2))+12, uint32(v3+int32(-16)))
-		_ = m.Mfn534(v2, v2+int32(8), int32(56), v2+int32(12), int32(164))
+		_ = m.Mfn547(v2, v2+int32(8), int32(56), v2+int32(12), int32(164))
 		mem = m.Mmemory
 		v5 = v5 + int32(-1)
 		v4 = (v4 + int64(-1)) & v4
 		goto l3
 	}
 }
-func (m *Module) Mfn1497(v0, v1 int32) int32 {
+func (m *Module) Mfn1519(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -18802,12 +19875,12 @@ func (m *Module) Mfn1497(v0, v1 int32) int32 {
 	t2 := v2
 	v0 = t1
 	store32(mem, uint64(uint32(t2))+12, uint32(v0+int32(8)))
-	t3 := m.Mfn540(v1, int32(571581), int32(9), int32(569670), int32(5), v0, int32(122), int32(450372), int32(7), v2+int32(12), int32(91))
+	t3 := m.Mfn553(v1, int32(572085), int32(9), int32(570170), int32(5), v0, int32(122), int32(450908), int32(7), v2+int32(12), int32(91))
 	v0 = t3
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1498(v0 int32) {
+func (m *Module) Mfn1520(v0 int32) {
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+48))
 	t1 := int32(load32(mem, uint64(uint32(v0))+52))
@@ -18821,7 +19894,7 @@ func (m *Module) Mfn1498(v0 int32) {
 	t5 := int32(load32(mem, uint64(uint32(v0))+76))
 	m.Mfn41(t4, t5, int32(1), int32(1))
 }
-func (m *Module) Mfn1500(v0, v1 int32) int32 {
+func (m *Module) Mfn1522(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(64)
@@ -18829,27 +19902,27 @@ func (m *Module) Mfn1500(v0, v1 int32) int32 {
 	mem := m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v0))))
 	v0 = t1
-	store32(mem, uint64(uint32(v2))+56, uint32(293532))
-	store32(mem, uint64(uint32(v2))+48, uint32(569380))
+	store32(mem, uint64(uint32(v2))+56, uint32(293788))
+	store32(mem, uint64(uint32(v2))+48, uint32(569880))
 	store32(mem, uint64(uint32(v2))+44, uint32(v0+int32(56)))
-	store32(mem, uint64(uint32(v2))+40, uint32(569644))
+	store32(mem, uint64(uint32(v2))+40, uint32(570144))
 	store32(mem, uint64(uint32(v2))+36, uint32(v0+int32(48)))
-	store32(mem, uint64(uint32(v2))+32, uint32(569644))
+	store32(mem, uint64(uint32(v2))+32, uint32(570144))
 	store32(mem, uint64(uint32(v2))+28, uint32(v0+int32(40)))
-	store32(mem, uint64(uint32(v2))+24, uint32(569644))
+	store32(mem, uint64(uint32(v2))+24, uint32(570144))
 	store32(mem, uint64(uint32(v2))+20, uint32(v0+int32(32)))
-	store32(mem, uint64(uint32(v2))+16, uint32(569628))
+	store32(mem, uint64(uint32(v2))+16, uint32(570128))
 	store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(80)))
-	store32(mem, uint64(uint32(v2))+8, uint32(569492))
+	store32(mem, uint64(uint32(v2))+8, uint32(569992))
 	store32(mem, uint64(uint32(v2))+4, uint32(v0))
 	store32(mem, uint64(uint32(v2))+60, uint32(v0+int32(68)))
 	store32(mem, uint64(uint32(v2))+52, uint32(v2+int32(60)))
-	t2 := m.Mfn544(v1, int32(569740), int32(8), int32(569684), int32(7), v2+int32(4), int32(7))
+	t2 := m.Mfn557(v1, int32(570240), int32(8), int32(570184), int32(7), v2+int32(4), int32(7))
 	v0 = t2
 	m.Mg0 = v2 + int32(64)
 	return v0
 }
-func (m *Module) Mfn1501(v0 int32) {
+func (m *Module) Mfn1523(v0 int32) {
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+56))
 	t1 := int32(load32(mem, uint64(uint32(v0))+60))
@@ -18859,7 +19932,7 @@ func (m *Module) Mfn1501(v0 int32) {
 	t3 := int32(load32(mem, uint64(uint32(v0))+72))
 	m.Mfn41(t2, t3, int32(1), int32(1))
 }
-func (m *Module) Mfn1502(v0, v1 int32) int32 {
+func (m *Module) Mfn1524(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -18869,23 +19942,23 @@ func (m *Module) Mfn1502(v0, v1 int32) int32 {
 	t2 := v2
 	v0 = t1
 	store32(mem, uint64(uint32(t2))+12, uint32(v0+int32(32)))
-	t3 := m.Mfn541(v1, int32(571452), int32(5), int32(571457), int32(4), v0, int32(165), int32(571461), int32(3), v0+int32(48), int32(85), int32(571464), int32(7), v2+int32(12), int32(166))
+	t3 := m.Mfn554(v1, int32(571956), int32(5), int32(571961), int32(4), v0, int32(165), int32(571965), int32(3), v0+int32(48), int32(85), int32(571968), int32(7), v2+int32(12), int32(166))
 	v0 = t3
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1503(v0, v1 int32) int32 {
+func (m *Module) Mfn1525(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
 	m.Mg0 = v2
 	store32(m.Mmemory, uint64(uint32(v2))+12, uint32(v0))
-	t1 := m.Mfn540(v1, int32(570512), int32(4), int32(569983), int32(5), v0+int32(16), int32(167), int32(570516), int32(10), v2+int32(12), int32(168))
+	t1 := m.Mfn553(v1, int32(571012), int32(4), int32(570483), int32(5), v0+int32(16), int32(167), int32(571016), int32(10), v2+int32(12), int32(168))
 	v0 = t1
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1504(v0, v1 int32) int32 {
+func (m *Module) Mfn1526(v0, v1 int32) int32 {
 	var v2, v3, v4 int32
 	var v5 int64
 	t0 := m.Mg0
@@ -18897,7 +19970,7 @@ func (m *Module) Mfn1504(v0, v1 int32) int32 {
 	t2 := int32(load32(mem, uint64(uint32(v1))))
 	t3 := int32(load32(mem, uint64(uint32(v1))+4))
 	t4 := int32(load32(mem, uint64(uint32(t3))+12))
-	t5 := m.Mt0[uint(t4)].(func(int32, int32, int32) int32)(t2, int32(576739), int32(1))
+	t5 := m.Mt0[uint(t4)].(func(int32, int32, int32) int32)(t2, int32(577251), int32(1))
 	mem = m.Mmemory
 	v3 = t5
 	mem[uint64(uint32(v2))+7] = byte(i32(1))
@@ -18937,7 +20010,7 @@ func (m *Module) Mfn1504(v0, v1 int32) int32 {
 			v3 = v1 + (int32(0)-int32(uint32(int64(bits.TrailingZeros64(uint64(v5))))>>3))*int32(40)
 			store32(mem, uint64(uint32(t10))+8, uint32(v3+int32(-40)))
 			store32(mem, uint64(uint32(v2))+12, uint32(v3+int32(-28)))
-			_ = m.Mfn534(v2, v2+int32(8), int32(56), v2+int32(12), int32(169))
+			_ = m.Mfn547(v2, v2+int32(8), int32(56), v2+int32(12), int32(169))
 			mem = m.Mmemory
 			v5 = (v5 + int64(-1)) & v5
 			v4 = v4 + int32(-1)
@@ -18947,12 +20020,12 @@ func (m *Module) Mfn1504(v0, v1 int32) int32 {
 		}
 	}
 l0:
-	t12 := m.Mfn535(v2)
+	t12 := m.Mfn548(v2)
 	v1 = t12
 	m.Mg0 = v2 + int32(16)
 	return v1
 }
-func (m *Module) Mfn1505(v0, v1 int32) int32 {
+func (m *Module) Mfn1527(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -18962,12 +20035,12 @@ func (m *Module) Mfn1505(v0, v1 int32) int32 {
 	t2 := v2
 	v0 = t1
 	store32(mem, uint64(uint32(t2))+12, uint32(v0))
-	t3 := m.Mfn541(v1, int32(571590), int32(6), int32(570194), int32(6), v0+int32(16), int32(170), int32(570200), int32(5), v0+int32(20), int32(171), int32(571596), int32(7), v2+int32(12), int32(172))
+	t3 := m.Mfn554(v1, int32(572094), int32(6), int32(570694), int32(6), v0+int32(16), int32(170), int32(570700), int32(5), v0+int32(20), int32(171), int32(572100), int32(7), v2+int32(12), int32(172))
 	v0 = t3
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1506(v0, v1 int32) int32 {
+func (m *Module) Mfn1528(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -18977,12 +20050,12 @@ func (m *Module) Mfn1506(v0, v1 int32) int32 {
 	t2 := v2
 	v0 = t1
 	store32(mem, uint64(uint32(t2))+12, uint32(v0+int32(8)))
-	t3 := m.Mfn541(v1, int32(572847), int32(6), int32(570787), int32(2), v0+int32(16), int32(30), int32(498751), int32(6), v0+int32(28), int32(30), int32(572853), int32(6), v2+int32(12), int32(173))
+	t3 := m.Mfn554(v1, int32(573351), int32(6), int32(571287), int32(2), v0+int32(16), int32(30), int32(499319), int32(6), v0+int32(28), int32(30), int32(573357), int32(6), v2+int32(12), int32(173))
 	v0 = t3
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1507(v0, v1 int32) int32 {
+func (m *Module) Mfn1529(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -18994,7 +20067,7 @@ func (m *Module) Mfn1507(v0, v1 int32) int32 {
 	t2 := int32(load32(mem, uint64(uint32(v1))))
 	t3 := int32(load32(mem, uint64(uint32(v1))+4))
 	t4 := int32(load32(mem, uint64(uint32(t3))+12))
-	t5 := m.Mt0[uint(t4)].(func(int32, int32, int32) int32)(t2, int32(576738), int32(1))
+	t5 := m.Mt0[uint(t4)].(func(int32, int32, int32) int32)(t2, int32(577250), int32(1))
 	mem = m.Mmemory
 	v4 = t5
 	mem[uint64(uint32(v2))+9] = byte(i32(0))
@@ -19058,7 +20131,7 @@ l2:
 	}
 l3:
 	store32(mem, uint64(uint32(v2))+12, uint32(v0))
-	_ = m.Mfn533(v2+int32(4), v2+int32(12), int32(174))
+	_ = m.Mfn546(v2+int32(4), v2+int32(12), int32(174))
 	mem = m.Mmemory
 	v0 = v0 + int32(80)
 	v4 = v1
@@ -19077,14 +20150,14 @@ l4:
 		t17 := int32(load32(mem, uint64(uint32(v0))))
 		t18 := int32(load32(mem, uint64(uint32(v0))+4))
 		t19 := int32(load32(mem, uint64(uint32(t18))+12))
-		t20 := m.Mt0[uint(t19)].(func(int32, int32, int32) int32)(t17, int32(576744), int32(1))
+		t20 := m.Mt0[uint(t19)].(func(int32, int32, int32) int32)(t17, int32(577256), int32(1))
 		v0 = t20
 	}
 l6:
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn1509(v0 int32) {
+func (m *Module) Mfn1531(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+16))
@@ -19109,7 +20182,7 @@ func (m *Module) Mfn1509(v0 int32) {
 		m.Mfn10(v0, int32(40), int32(8))
 	}
 }
-func (m *Module) Mfn1508(v0 int32) {
+func (m *Module) Mfn1530(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
@@ -19121,9 +20194,9 @@ func (m *Module) Mfn1508(v0 int32) {
 	if v1 != int32(1) {
 		return
 	}
-	m.Mfn1509(v0)
+	m.Mfn1531(v0)
 }
-func (m *Module) Mfn1510(v0, v1 int32) int32 {
+func (m *Module) Mfn1532(v0, v1 int32) int32 {
 	var v2 int32
 	var v3 int64
 	t0 := m.Mg0
@@ -19143,7 +20216,7 @@ func (m *Module) Mfn1510(v0, v1 int32) int32 {
 				v0 = int32(17)
 			l3:
 				{
-					t6 := int32(mem[uint64(uint32(int32(v3)&int32(15)))+576480])
+					t6 := int32(mem[uint64(uint32(int32(v3)&int32(15)))+576992])
 					mem[uint64(uint32(v2+int32(16)+v0+int32(-2)))] = byte(t6)
 					v0 = v0 + int32(-1)
 					v3 = int64(uint64(v3) >> 4)
@@ -19151,7 +20224,7 @@ func (m *Module) Mfn1510(v0, v1 int32) int32 {
 						goto l3
 					}
 				}
-				t7 := m.Mfn517(v1, int32(1), int32(172680), int32(2), v2+int32(16)+v0+int32(-1), int32(17)-v0)
+				t7 := m.Mfn530(v1, int32(1), int32(172904), int32(2), v2+int32(16)+v0+int32(-1), int32(17)-v0)
 				mem = m.Mmemory
 				v0 = t7
 				goto l2
@@ -19159,7 +20232,7 @@ func (m *Module) Mfn1510(v0, v1 int32) int32 {
 			if v0&int32(0x4000000) != 0 {
 				goto l1
 			}
-			t5 := m.Mfn164(v2+int32(8), v1)
+			t5 := m.Mfn165(v2+int32(8), v1)
 			mem = m.Mmemory
 			v0 = t5
 			goto l2
@@ -19168,7 +20241,7 @@ func (m *Module) Mfn1510(v0, v1 int32) int32 {
 		v0 = int32(17)
 	l4:
 		{
-			t8 := int32(mem[uint64(uint32(int32(v3)&int32(15)))+172756])
+			t8 := int32(mem[uint64(uint32(int32(v3)&int32(15)))+172980])
 			mem[uint64(uint32(v2+int32(16)+v0+int32(-2)))] = byte(t8)
 			v0 = v0 + int32(-1)
 			v3 = int64(uint64(v3) >> 4)
@@ -19176,14 +20249,14 @@ func (m *Module) Mfn1510(v0, v1 int32) int32 {
 				goto l4
 			}
 		}
-		t9 := m.Mfn517(v1, int32(1), int32(172680), int32(2), v2+int32(16)+v0+int32(-1), int32(17)-v0)
+		t9 := m.Mfn530(v1, int32(1), int32(172904), int32(2), v2+int32(16)+v0+int32(-1), int32(17)-v0)
 		v0 = t9
 	}
 l2:
 	m.Mg0 = v2 + int32(32)
 	return v0
 }
-func (m *Module) Mfn1515(v0 int32) {
+func (m *Module) Mfn1537(v0 int32) {
 	var v1, v2, v3, v4 int32
 	var v5 int64
 	var v6, v7 int32
@@ -19193,7 +20266,7 @@ func (m *Module) Mfn1515(v0 int32) {
 		if t0 == int32(-1) {
 			goto l0
 		}
-		m.Mfn1501(v0 + int32(16))
+		m.Mfn1523(v0 + int32(16))
 		mem = m.Mmemory
 	}
 l0:
@@ -19231,7 +20304,7 @@ l0:
 			}
 			v5 = v5 ^ int64(-0x7f7f7f7f7f7f7f80)
 		l3:
-			m.Mfn1501(v3 + (int32(0)-int32(uint32(int64(bits.TrailingZeros64(uint64(v5))))>>3))*int32(120) + int32(-88))
+			m.Mfn1523(v3 + (int32(0)-int32(uint32(int64(bits.TrailingZeros64(uint64(v5))))>>3))*int32(120) + int32(-88))
 			mem = m.Mmemory
 			v5 = (v5 + int64(-1)) & v5
 			v2 = v2 + int32(-1)
@@ -19291,7 +20364,7 @@ l1:
 			v4 = v4 - v3
 			v3 = v1 + v3*int32(88)
 		l9:
-			m.Mfn1498(v3)
+			m.Mfn1520(v3)
 			mem = m.Mmemory
 			v3 = v3 + int32(88)
 			v4 = v4 + int32(-1)
@@ -19311,7 +20384,7 @@ l1:
 		v4 = p19
 		v3 = v1
 	l10:
-		m.Mfn1498(v3)
+		m.Mfn1520(v3)
 		mem = m.Mmemory
 		v3 = v3 + int32(88)
 		v4 = v4 + int32(-1)
@@ -19397,7 +20470,7 @@ l11:
 		m.Mfn10(t31-v3, v4, int32(8))
 	}
 }
-func (m *Module) Mfn1512(v0 int32) {
+func (m *Module) Mfn1534(v0 int32) {
 	var v1, v2, v3, v4 int32
 	var v5 int64
 	var v6 int32
@@ -19442,7 +20515,7 @@ func (m *Module) Mfn1512(v0 int32) {
 				t6 := int32(load32(mem, uint64(uint32(v6+int32(-164)))))
 				m.Mfn41(t5, t6, int32(1), int32(1))
 				mem = m.Mmemory
-				m.Mfn1515(v6 + int32(-152))
+				m.Mfn1537(v6 + int32(-152))
 				mem = m.Mmemory
 				v5 = (v5 + int64(-1)) & v5
 				v2 = v2 + int32(-1)
@@ -19462,10 +20535,10 @@ func (m *Module) Mfn1512(v0 int32) {
 		m.Mfn10(t8-v3, v4, int32(8))
 	}
 }
-func (m *Module) Mfn1511(v0 int32) {
-	m.Mfn1512(v0 + int32(16))
+func (m *Module) Mfn1533(v0 int32) {
+	m.Mfn1534(v0 + int32(16))
 }
-func (m *Module) Mfn1513(v0, v1 int32) int32 {
+func (m *Module) Mfn1535(v0, v1 int32) int32 {
 	var v2, v3 int32
 	var v4 int64
 	t0 := m.Mg0
@@ -19475,7 +20548,7 @@ func (m *Module) Mfn1513(v0, v1 int32) int32 {
 	t1 := int32(load32(mem, uint64(uint32(v1))))
 	t2 := int32(load32(mem, uint64(uint32(v1))+4))
 	t3 := int32(load32(mem, uint64(uint32(t2))+12))
-	t4 := m.Mt0[uint(t3)].(func(int32, int32, int32) int32)(t1, int32(576739), int32(1))
+	t4 := m.Mt0[uint(t3)].(func(int32, int32, int32) int32)(t1, int32(577251), int32(1))
 	mem = m.Mmemory
 	v3 = t4
 	mem[uint64(uint32(v2))+23] = byte(i32(1))
@@ -19496,12 +20569,12 @@ func (m *Module) Mfn1513(v0, v1 int32) int32 {
 	store64(mem, uint64(uint32(v2))+24, uint64((v4^int64(-1))&int64(-0x7f7f7f7f7f7f7f80)))
 l1:
 	{
-		m.Mfn1490(v2+int32(8), v2+int32(24))
+		m.Mfn1512(v2+int32(8), v2+int32(24))
 		mem = m.Mmemory
 		t9 := int32(load32(mem, uint64(uint32(v2))+8))
 		v1 = t9
 		if v1 == 0 {
-			t12 := m.Mfn535(v2 + int32(16))
+			t12 := m.Mfn548(v2 + int32(16))
 			v1 = t12
 			m.Mg0 = v2 + int32(64)
 			return v1
@@ -19510,12 +20583,12 @@ l1:
 		v0 = t10
 		store32(mem, uint64(uint32(v2))+56, uint32(v1))
 		store32(mem, uint64(uint32(v2))+60, uint32(v0))
-		_ = m.Mfn534(v2+int32(16), v2+int32(56), int32(56), v2+int32(60), int32(175))
+		_ = m.Mfn547(v2+int32(16), v2+int32(56), int32(56), v2+int32(60), int32(175))
 		mem = m.Mmemory
 		goto l1
 	}
 }
-func (m *Module) Mfn1514(v0, v1 int32) int32 {
+func (m *Module) Mfn1536(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -19530,7 +20603,7 @@ func (m *Module) Mfn1514(v0, v1 int32) int32 {
 				goto l0
 			}
 			store32(mem, uint64(uint32(v2))+12, uint32(v0+int32(8)))
-			t3 := m.Mfn514(v1, int32(586948), int32(4), v2+int32(12), int32(163))
+			t3 := m.Mfn527(v1, int32(587460), int32(4), v2+int32(12), int32(163))
 			mem = m.Mmemory
 			v1 = t3
 			goto l1
@@ -19539,14 +20612,14 @@ func (m *Module) Mfn1514(v0, v1 int32) int32 {
 		t4 := int32(load32(mem, uint64(uint32(v1))))
 		t5 := int32(load32(mem, uint64(uint32(v1))+4))
 		t6 := int32(load32(mem, uint64(uint32(t5))+12))
-		t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(586944), int32(4))
+		t7 := m.Mt0[uint(t6)].(func(int32, int32, int32) int32)(t4, int32(587456), int32(4))
 		v1 = t7
 	}
 l1:
 	m.Mg0 = v2 + int32(16)
 	return v1
 }
-func (m *Module) Mfn1516(v0, v1 int32) int32 {
+func (m *Module) Mfn1538(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(32)
@@ -19565,14 +20638,14 @@ func (m *Module) Mfn1516(v0, v1 int32) int32 {
 	store32(mem, uint64(uint32(v2))+12, uint32(0))
 	store32(mem, uint64(uint32(v2))+24, uint32(v0))
 	store32(mem, uint64(uint32(v2))+28, uint32(v0+int32(8)))
-	t6 := m.Mfn515(v2+int32(12), v2+int32(24), int32(102))
-	t7 := m.Mfn515(t6, v2+int32(28), int32(176))
-	t8 := m.Mfn518(t7)
+	t6 := m.Mfn528(v2+int32(12), v2+int32(24), int32(102))
+	t7 := m.Mfn528(t6, v2+int32(28), int32(176))
+	t8 := m.Mfn531(t7)
 	v1 = t8
 	m.Mg0 = v2 + int32(32)
 	return v1
 }
-func (m *Module) Mfn1517() int32 {
+func (m *Module) Mfn1539() int32 {
 	var v0 int32
 	{
 		t0 := m.Mfn32(int32(272))
@@ -19580,11 +20653,11 @@ func (m *Module) Mfn1517() int32 {
 		if v0 != 0 {
 			return v0
 		}
-		m.Mfn154(int32(4), int32(272))
+		m.Mfn155(int32(4), int32(272))
 		panic("wasm2go: unreachable")
 	}
 }
-func (m *Module) Mfn1518() int32 {
+func (m *Module) Mfn1540() int32 {
 	var v0 int32
 	{
 		t0 := m.Mfn32(int32(152))
@@ -19592,11 +20665,11 @@ func (m *Module) Mfn1518() int32 {
 		if v0 != 0 {
 			return v0
 		}
-		m.Mfn154(int32(4), int32(152))
+		m.Mfn155(int32(4), int32(152))
 		panic("wasm2go: unreachable")
 	}
 }
-func (m *Module) Mfn1519() int32 {
+func (m *Module) Mfn1541() int32 {
 	var v0 int32
 	{
 		t0 := m.Mfn32(int32(200))
@@ -19604,11 +20677,11 @@ func (m *Module) Mfn1519() int32 {
 		if v0 != 0 {
 			return v0
 		}
-		m.Mfn154(int32(8), int32(200))
+		m.Mfn155(int32(8), int32(200))
 		panic("wasm2go: unreachable")
 	}
 }
-func (m *Module) Mfn1524() int32 {
+func (m *Module) Mfn1546() int32 {
 	var v0 int32
 	{
 		t0 := m.Mfn32(int32(320))
@@ -19616,11 +20689,11 @@ func (m *Module) Mfn1524() int32 {
 		if v0 != 0 {
 			return v0
 		}
-		m.Mfn154(int32(4), int32(320))
+		m.Mfn155(int32(4), int32(320))
 		panic("wasm2go: unreachable")
 	}
 }
-func (m *Module) Mfn1525() int32 {
+func (m *Module) Mfn1547() int32 {
 	var v0 int32
 	{
 		t0 := m.Mfn32(int32(200))
@@ -19628,11 +20701,11 @@ func (m *Module) Mfn1525() int32 {
 		if v0 != 0 {
 			return v0
 		}
-		m.Mfn154(int32(4), int32(200))
+		m.Mfn155(int32(4), int32(200))
 		panic("wasm2go: unreachable")
 	}
 }
-func (m *Module) Mfn1526() int32 {
+func (m *Module) Mfn1548() int32 {
 	var v0 int32
 	{
 		t0 := m.Mfn32(int32(248))
@@ -19640,11 +20713,11 @@ func (m *Module) Mfn1526() int32 {
 		if v0 != 0 {
 			return v0
 		}
-		m.Mfn154(int32(8), int32(248))
+		m.Mfn155(int32(8), int32(248))
 		panic("wasm2go: unreachable")
 	}
 }
-func (m *Module) Mfn1532(v0, v1, v2, v3, v4 int32) {
+func (m *Module) Mfn1554(v0, v1, v2, v3, v4 int32) {
 	var v5, v6, v7, v8, v9, v10, v11 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
@@ -19689,11 +20762,11 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(t5))
 	store16(mem, uint64(uint32(v5))+138, uint16(v9+int32(1)))
 }
-func (m *Module) Mfn1533(v0, v1 int32) {
+func (m *Module) Mfn1555(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7 int32
 	var v8 int64
 	var v9, v10 int32
-	t0 := m.Mfn344()
+	t0 := m.Mfn356()
 	v2 = t0
 	mem := m.Mmemory
 	store16(mem, uint64(uint32(v2))+138, uint16(i32(0)))
@@ -19709,7 +20782,7 @@ func (m *Module) Mfn1533(v0, v1 int32) {
 	store16(mem, uint64(uint32(t2))+138, uint16(v5))
 	{
 		if uint32(v5) >= uint32(12) {
-			m.Mfn16(int32(0), v5, int32(11), int32(576840))
+			m.Mfn16(int32(0), v5, int32(11), int32(577352))
 			panic("wasm2go: unreachable")
 		}
 		v6 = v4 + int32(92)
@@ -19741,7 +20814,7 @@ func (m *Module) Mfn1533(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1535(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn1557(v0, v1, v2, v3 int32) {
 	var v4, v5, v6, v7, v8, v9, v10, v11, v12 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
@@ -19805,7 +20878,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(t12))
 	store16(mem, uint64(uint32(v4))+270, uint16(v10+int32(1)))
 }
-func (m *Module) Mfn1536(v0, v1, v2 int32) {
+func (m *Module) Mfn1558(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9, v10 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
@@ -19857,14 +20930,14 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(t9))
 	store16(mem, uint64(uint32(v3))+138, uint16(v8+int32(1)))
 }
-func (m *Module) Mfn1542(v0, v1 int32) {
+func (m *Module) Mfn1564(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7 int32
 	var v8 int64
 	var v9, v10 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
 	m.Mg0 = v2
-	t1 := m.Mfn847()
+	t1 := m.Mfn859()
 	v3 = t1
 	mem := m.Mmemory
 	store16(mem, uint64(uint32(v3))+270, uint16(i32(0)))
@@ -19889,7 +20962,7 @@ func (m *Module) Mfn1542(v0, v1 int32) {
 	store64(mem, uint64(uint32(v2)), uint64(t10))
 	{
 		if uint32(v6) >= uint32(12) {
-			m.Mfn16(int32(0), v6, int32(11), int32(576840))
+			m.Mfn16(int32(0), v6, int32(11), int32(577352))
 			panic("wasm2go: unreachable")
 		}
 		v9 = v4 + int32(1)
@@ -19920,7 +20993,7 @@ func (m *Module) Mfn1542(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1543(v0, v1, v2, v3, v4, v5 int32) {
+func (m *Module) Mfn1565(v0, v1, v2, v3, v4, v5 int32) {
 	var v6, v7, v8, v9, v10 int32
 	v6 = v0 + v1<<3
 	mem := m.Mmemory
@@ -19991,14 +21064,14 @@ l5:
 		}
 	}
 }
-func (m *Module) Mfn1544(v0, v1 int32) {
+func (m *Module) Mfn1566(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v1))))
 	v2 = t0
 	t1 := int32(load16(mem, uint64(uint32(v2))+138))
 	v3 = t1
-	t2 := m.Mfn341()
+	t2 := m.Mfn353()
 	mem = m.Mmemory
 	v4 = t2
 	store16(mem, uint64(uint32(v4))+138, uint16(i32(0)))
@@ -20011,7 +21084,7 @@ func (m *Module) Mfn1544(v0, v1 int32) {
 	store16(mem, uint64(uint32(t4))+138, uint16(v6))
 	{
 		if uint32(v6) >= uint32(12) {
-			m.Mfn16(int32(0), v6, int32(11), int32(576840))
+			m.Mfn16(int32(0), v6, int32(11), int32(577352))
 			panic("wasm2go: unreachable")
 		}
 		v7 = v2 + int32(92)
@@ -20041,11 +21114,11 @@ func (m *Module) Mfn1544(v0, v1 int32) {
 		v9 = v6 + int32(1)
 		{
 			if uint32(v6) > uint32(11) {
-				m.Mfn16(int32(0), v9, int32(12), int32(576648))
+				m.Mfn16(int32(0), v9, int32(12), int32(577160))
 				panic("wasm2go: unreachable")
 			}
 			if v3-v5 != v9 {
-				m.Mfn9(int32(576680), int32(40), int32(576720))
+				m.Mfn9(int32(577192), int32(40), int32(577232))
 				panic("wasm2go: unreachable")
 			}
 			v6 = v4 + int32(140)
@@ -20082,7 +21155,7 @@ func (m *Module) Mfn1544(v0, v1 int32) {
 		}
 	}
 }
-func (m *Module) Mfn1548(v0, v1, v2, v3, v4 int32) {
+func (m *Module) Mfn1570(v0, v1, v2, v3, v4 int32) {
 	var v5, v6, v7, v8, v9, v10, v11, v12 int32
 	v5 = v0 + int32(4)
 	t0 := v5
@@ -20173,7 +21246,7 @@ l5:
 		}
 	}
 }
-func (m *Module) Mfn1549(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn1571(v0, v1, v2, v3 int32) {
 	var v4, v5, v6, v7, v8, v9 int32
 	v4 = v0 + int32(4)
 	mem := m.Mmemory
@@ -20234,7 +21307,7 @@ l3:
 		}
 	}
 }
-func (m *Module) Mfn1550(v0, v1, v2, v3, v4 int32) {
+func (m *Module) Mfn1572(v0, v1, v2, v3, v4 int32) {
 	var v5, v6, v7, v8, v9, v10 int32
 	v5 = v0 + int32(4)
 	v6 = v5 + v1*int32(12)
@@ -20312,7 +21385,7 @@ l5:
 		}
 	}
 }
-func (m *Module) Mfn1551(v0, v1, v2 int32, v3, v4 int64, v5 int32) {
+func (m *Module) Mfn1573(v0, v1, v2 int32, v3, v4 int64, v5 int32) {
 	var v6, v7, v8, v9, v10, v11 int32
 	v6 = v0 + int32(184)
 	v7 = v6 + v1
@@ -20382,7 +21455,7 @@ l5:
 		}
 	}
 }
-func (m *Module) Mfn1561(v0, v1, v2 int32, v3 int64, v4 int32) {
+func (m *Module) Mfn1583(v0, v1, v2 int32, v3 int64, v4 int32) {
 	var v5, v6, v7, v8, v9, v10 int32
 	v5 = v0 + int32(92)
 	v6 = v5 + v1*int32(28)
@@ -20467,7 +21540,7 @@ l5:
 		}
 	}
 }
-func (m *Module) Mfn1566(v0, v1 int32, v2 int64, v3, v4 int32) {
+func (m *Module) Mfn1588(v0, v1 int32, v2 int64, v3, v4 int32) {
 	var v5, v6, v7, v8, v9, v10 int32
 	v5 = v0 + int32(176)
 	v6 = v5 + v1<<3
@@ -20540,7 +21613,7 @@ l5:
 		}
 	}
 }
-func (m *Module) Mfn1567(v0, v1 int32) {
+func (m *Module) Mfn1589(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8 int32
 	var v9 int64
 	var v10, v11 int32
@@ -20552,7 +21625,7 @@ func (m *Module) Mfn1567(v0, v1 int32) {
 	v3 = t1
 	t2 := int32(load16(mem, uint64(uint32(v3))+270))
 	v4 = t2
-	t3 := m.Mfn848()
+	t3 := m.Mfn860()
 	mem = m.Mmemory
 	v5 = t3
 	store16(mem, uint64(uint32(v5))+270, uint16(i32(0)))
@@ -20574,7 +21647,7 @@ func (m *Module) Mfn1567(v0, v1 int32) {
 	store64(mem, uint64(uint32(v2))+16, uint64(t10))
 	{
 		if uint32(v7) >= uint32(12) {
-			m.Mfn16(int32(0), v7, int32(11), int32(576840))
+			m.Mfn16(int32(0), v7, int32(11), int32(577352))
 			panic("wasm2go: unreachable")
 		}
 		v10 = v6 + int32(1)
@@ -20600,11 +21673,11 @@ func (m *Module) Mfn1567(v0, v1 int32) {
 		v10 = v7 + int32(1)
 		{
 			if uint32(v7) > uint32(11) {
-				m.Mfn16(int32(0), v10, int32(12), int32(576648))
+				m.Mfn16(int32(0), v10, int32(12), int32(577160))
 				panic("wasm2go: unreachable")
 			}
 			if v4-v6 != v10 {
-				m.Mfn9(int32(576680), int32(40), int32(576720))
+				m.Mfn9(int32(577192), int32(40), int32(577232))
 				panic("wasm2go: unreachable")
 			}
 			v7 = v5 + int32(272)
@@ -20644,7 +21717,7 @@ func (m *Module) Mfn1567(v0, v1 int32) {
 		}
 	}
 }
-func (m *Module) Mfn1568(v0, v1 int32, v2 int64, v3, v4 int32) {
+func (m *Module) Mfn1590(v0, v1 int32, v2 int64, v3, v4 int32) {
 	var v5, v6, v7, v8, v9, v10 int32
 	v5 = v0 + int32(352)
 	v6 = v5 + v1<<3
@@ -20721,40 +21794,40 @@ l5:
 		}
 	}
 }
-func (m *Module) Mfn1782(v0 int32) {
+func (m *Module) Mfn1809(v0 int32) {
 	var v1, v2, v3 int32
 	t0 := m.Mg0
 	v1 = t0 - int32(48)
 	m.Mg0 = v1
 	mem := m.Mmemory
 	{
-		t1 := int32(load32(mem, uint64(uint32(i32(0)))+721836))
+		t1 := int32(load32(mem, uint64(uint32(i32(0)))+722332))
 		if uint32(t1) > uint32(3) {
 			goto l0
 		}
-		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721092))
+		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721596))
 		v2 = t2
 		{
-			t3 := int32(mem[uint64(uint32(i32(0)))+721100])
+			t3 := int32(mem[uint64(uint32(i32(0)))+721604])
 			v3 = t3
 			if uint32(v3) < uint32(3) {
 				goto l1
 			}
-			t4 := m.Mfn827(int32(721092))
+			t4 := m.Mfn839(int32(721596))
 			mem = m.Mmemory
 			v3 = t4 & int32(255)
 		}
 	l1:
-		t5 := m.Mfn828(v2, v3)
+		t5 := m.Mfn840(v2, v3)
 		mem = m.Mmemory
 		if t5 == 0 {
 			goto l0
 		}
 		store32(mem, uint64(uint32(v1))+16, uint32(1))
 		store32(mem, uint64(uint32(v1))+8, uint32(1))
-		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721092))
+		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721596))
 		v3 = t6
-		store32(mem, uint64(uint32(v1))+28, uint32(295896))
+		store32(mem, uint64(uint32(v1))+28, uint32(296152))
 		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
 		store32(mem, uint64(uint32(v1))+32, uint32(136584))
 		store32(mem, uint64(uint32(v1))+44, uint32(7))
@@ -20762,7 +21835,7 @@ func (m *Module) Mfn1782(v0 int32) {
 		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
 		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
 		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
-		m.Mfn829(v3, v1+int32(8))
+		m.Mfn841(v3, v1+int32(8))
 		mem = m.Mmemory
 	}
 l0:
@@ -20771,7 +21844,7 @@ l0:
 	m.Mfn41(t7, t8, int32(1), int32(1))
 	m.Mg0 = v1 + int32(48)
 }
-func (m *Module) Mfn1796(v0, v1 int32) {
+func (m *Module) Mfn1823(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7 int32
 	mem := m.Mmemory
 	{
@@ -20812,7 +21885,7 @@ l1:
 			goto l3
 		}
 		t7 := int32(load32(mem, uint64(uint32(v6))))
-		m.Mfn1138(t7)
+		m.Mfn1156(t7)
 		mem = m.Mmemory
 	}
 l3:
@@ -20837,7 +21910,7 @@ l7:
 			goto l6
 		}
 		t12 := int32(load32(mem, uint64(uint32(v6))))
-		m.Mfn1138(t12)
+		m.Mfn1156(t12)
 		mem = m.Mmemory
 		goto l6
 	}
@@ -20853,7 +21926,7 @@ l6:
 l4:
 	store32(mem, uint64(uint32(v0))+8, uint32(v4))
 }
-func (m *Module) Mfn1801(v0 int32) {
+func (m *Module) Mfn1828(v0 int32) {
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+104))
 	t1 := int32(load32(mem, uint64(uint32(v0))+108))
@@ -20863,7 +21936,7 @@ func (m *Module) Mfn1801(v0 int32) {
 	t3 := int32(load32(mem, uint64(uint32(v0))+120))
 	m.Mfn41(t2, t3, int32(1), int32(1))
 }
-func (m *Module) Mfn1802(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn1829(v0, v1, v2 int32) int32 {
 	var v3, v4, v5 int32
 	var v6, v7, v8 int64
 	var v9, v10, v11 int32
@@ -20877,14 +21950,14 @@ func (m *Module) Mfn1802(v0, v1, v2 int32) int32 {
 		}
 		v3 = int32(0)
 		t0 := int32(load32(mem, uint64(uint32(v0))))
-		t1 := m.Mfn1193(t0, v1, v2)
+		t1 := m.Mfn1214(t0, v1, v2)
 		mem = m.Mmemory
 		if t1 != 0 {
 			goto l0
 		}
 		v3 = int32(1)
 		v4 = v0 + int32(4)
-		t2 := m.Mfn1193(v4, v1, v2)
+		t2 := m.Mfn1214(v4, v1, v2)
 		mem = m.Mmemory
 		if t2 != 0 {
 			goto l0
@@ -20912,7 +21985,7 @@ func (m *Module) Mfn1802(v0, v1, v2 int32) int32 {
 		}
 		memory_copy(mem, uint32(v5), uint32(v1), uint32(v2))
 	l3:
-		t4 := m.Mfn1186(v5, v2)
+		t4 := m.Mfn1207(v5, v2)
 		mem = m.Mmemory
 		v6 = t4
 		{
@@ -20920,7 +21993,7 @@ func (m *Module) Mfn1802(v0, v1, v2 int32) int32 {
 			if t5 != 0 {
 				goto l4
 			}
-			_ = m.Mfn1339(v4, v0+int32(20))
+			_ = m.Mfn1361(v4, v0+int32(20))
 			mem = m.Mmemory
 		}
 	l4:
@@ -20952,7 +22025,7 @@ func (m *Module) Mfn1802(v0, v1, v2 int32) int32 {
 						goto l6
 					}
 					t12 := int32(load32(mem, uint64(uint32(v13+int32(-8)))))
-					t13 := m.Mfn3893(v5, t12, v2)
+					t13 := m.Mfn3925(v5, t12, v2)
 					mem = m.Mmemory
 					if t13 == 0 {
 						goto l7
@@ -21018,7 +22091,7 @@ func (m *Module) Mfn1802(v0, v1, v2 int32) int32 {
 l0:
 	return v3
 }
-func (m *Module) Mfn1804(v0, v1, v2, v3 int32) int32 {
+func (m *Module) Mfn1831(v0, v1, v2, v3 int32) int32 {
 	var v4, v5, v6, v7, v8, v9 int32
 	mem := m.Mmemory
 	if v0 == 0 {
@@ -21053,7 +22126,7 @@ l5:
 				if uint32(v3) < uint32(v8) {
 					p3 = v3
 				}
-				t6 := m.Mfn3893(t4, t5, p3)
+				t6 := m.Mfn3925(t4, t5, p3)
 				mem = m.Mmemory
 				v9 = t6
 				p7 := v3 - v8
@@ -21092,7 +22165,7 @@ l5:
 l0:
 	return int32(0)
 }
-func (m *Module) Mfn1805(v0, v1, v2, v3 int32) int32 {
+func (m *Module) Mfn1832(v0, v1, v2, v3 int32) int32 {
 	var v4, v5, v6, v7, v8, v9 int32
 	mem := m.Mmemory
 	if v0 == 0 {
@@ -21127,7 +22200,7 @@ l5:
 				if uint32(v3) < uint32(v8) {
 					p3 = v3
 				}
-				t6 := m.Mfn3893(t4, t5, p3)
+				t6 := m.Mfn3925(t4, t5, p3)
 				mem = m.Mmemory
 				v9 = t6
 				p7 := v3 - v8
@@ -21166,7 +22239,7 @@ l5:
 l0:
 	return int32(0)
 }
-func (m *Module) Mfn1803(v0, v1 int32) {
+func (m *Module) Mfn1830(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14 int32
 	mem := m.Mmemory
 	{
@@ -21255,7 +22328,7 @@ func (m *Module) Mfn1803(v0, v1 int32) {
 									v13 = t21
 									t22 := int32(load32(mem, uint64(uint32(v9))))
 									t23 := int32(load32(mem, uint64(uint32(v9+int32(4)))))
-									t24 := m.Mfn1804(t22, t23, v6, v7)
+									t24 := m.Mfn1831(t22, t23, v6, v7)
 									mem = m.Mmemory
 									v14 = t24
 									if v14 == 0 {
@@ -21265,7 +22338,7 @@ func (m *Module) Mfn1803(v0, v1 int32) {
 									v5 = v5 + int32(8)
 									t25 := int32(load32(mem, uint64(uint32(v14))))
 									t26 := int32(load32(mem, uint64(uint32(v14+int32(4)))))
-									t27 := m.Mfn1805(t25, t26, v13, v12)
+									t27 := m.Mfn1832(t25, t26, v13, v12)
 									mem = m.Mmemory
 									if t27 != 0 {
 										goto l8
@@ -21293,7 +22366,7 @@ func (m *Module) Mfn1803(v0, v1 int32) {
 					v13 = t30
 					t31 := int32(load32(mem, uint64(uint32(v9))))
 					t32 := int32(load32(mem, uint64(uint32(v9+int32(4)))))
-					t33 := m.Mfn1804(t31, t32, v6, v7)
+					t33 := m.Mfn1831(t31, t32, v6, v7)
 					mem = m.Mmemory
 					v14 = t33
 					if v14 == 0 {
@@ -21303,7 +22376,7 @@ func (m *Module) Mfn1803(v0, v1 int32) {
 					v5 = v5 + int32(8)
 					t34 := int32(load32(mem, uint64(uint32(v14))))
 					t35 := int32(load32(mem, uint64(uint32(v14+int32(4)))))
-					t36 := m.Mfn1805(t34, t35, v13, v12)
+					t36 := m.Mfn1832(t34, t35, v13, v12)
 					mem = m.Mmemory
 					if t36 != 0 {
 						goto l10
@@ -21318,7 +22391,7 @@ func (m *Module) Mfn1803(v0, v1 int32) {
 		}
 	}
 }
-func (m *Module) Mfn1834(v0, v1 int32) {
+func (m *Module) Mfn1861(v0, v1 int32) {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -21378,7 +22451,7 @@ func (m *Module) Mfn1834(v0, v1 int32) {
 		}
 		memory_copy(mem, uint32(v1), uint32(v5), uint32(v3))
 	l6:
-		m.Mfn524(v2+int32(4), v1, v3)
+		m.Mfn537(v2+int32(4), v1, v3)
 		mem = m.Mmemory
 		t7 := int32(load32(mem, uint64(uint32(v2))+4))
 		if t7 != 0 {
@@ -21396,7 +22469,7 @@ l7:
 l3:
 	m.Mg0 = v2 + int32(16)
 }
-func (m *Module) Mfn1915(v0, v1 int32) {
+func (m *Module) Mfn1942(v0, v1 int32) {
 	var v2 int64
 	var v3, v4, v5 int32
 	var v6, v7, v8, v9 int64
@@ -21508,7 +22581,7 @@ func (m *Module) Mfn1915(v0, v1 int32) {
 l0:
 	store64(mem, uint64(uint32(v0)), uint64(v2))
 }
-func (m *Module) Mfn1916(v0, v1 int32) {
+func (m *Module) Mfn1943(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7 int32
 	var v8 int64
 	t0 := m.Mg0
@@ -21538,7 +22611,7 @@ func (m *Module) Mfn1916(v0, v1 int32) {
 			t7 := v1
 			v4 = v4 + int32(1)
 			store32(mem, uint64(uint32(t7))+4, uint32(v4))
-			m.Mfn1834(v2+int32(4), v6)
+			m.Mfn1861(v2+int32(4), v6)
 			mem = m.Mmemory
 			t8 := int32(load32(mem, uint64(uint32(v2))+4))
 			v3 = t8
@@ -21564,7 +22637,7 @@ func (m *Module) Mfn1916(v0, v1 int32) {
 l2:
 	m.Mg0 = v2 + int32(16)
 }
-func (m *Module) Mfn1917(v0, v1 int32) {
+func (m *Module) Mfn1944(v0, v1 int32) {
 	var v2, v3, v4, v5, v6 int32
 	var v7 int64
 	var v8 int32
@@ -21599,7 +22672,7 @@ func (m *Module) Mfn1917(v0, v1 int32) {
 			store32(mem, uint64(uint32(t7)), uint32(v4+int32(4)))
 			t8 := int32(load32(mem, uint64(uint32(v4))))
 			v4 = t8
-			m.Mfn1834(v2+int32(4), v1)
+			m.Mfn1861(v2+int32(4), v1)
 			mem = m.Mmemory
 			t9 := int32(load32(mem, uint64(uint32(v2))+4))
 			v6 = t9
@@ -21610,7 +22683,7 @@ func (m *Module) Mfn1917(v0, v1 int32) {
 			v7 = t10
 			t11 := int32(load32(mem, uint64(uint32(v2))+8))
 			v8 = t11
-			m.Mfn1834(v2+int32(4), v1)
+			m.Mfn1861(v2+int32(4), v1)
 			mem = m.Mmemory
 			t12 := int32(load32(mem, uint64(uint32(v2))+4))
 			v1 = t12
@@ -21636,7 +22709,7 @@ l0:
 	store32(mem, uint64(uint32(v0)), uint32(v3))
 	m.Mg0 = v2 + int32(16)
 }
-func (m *Module) Mfn1835(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn1862(v0, v1, v2, v3 int32) {
 	var v4, v5, v6, v7 int32
 	var v8 int64
 	t0 := m.Mg0
@@ -21706,7 +22779,7 @@ func (m *Module) Mfn1835(v0, v1, v2, v3 int32) {
 						case 1:
 							goto l14
 						case 2:
-							m.Mfn1834(v4+int32(64), v4+int32(8))
+							m.Mfn1861(v4+int32(64), v4+int32(8))
 							mem = m.Mmemory
 							t7 := int32(load32(mem, uint64(uint32(v4))+64))
 							v3 = t7
@@ -21720,7 +22793,7 @@ func (m *Module) Mfn1835(v0, v1, v2, v3 int32) {
 								if v6 != t9 {
 									goto l20
 								}
-								m.Mfn158(v4 + int32(148))
+								m.Mfn159(v4 + int32(148))
 								mem = m.Mmemory
 							}
 						l20:
@@ -21739,7 +22812,7 @@ func (m *Module) Mfn1835(v0, v1, v2, v3 int32) {
 					}
 				l16:
 					if v2 == int32(15) {
-						m.Mfn1834(v4+int32(64), v4+int32(8))
+						m.Mfn1861(v4+int32(64), v4+int32(8))
 						mem = m.Mmemory
 						t12 := int32(load32(mem, uint64(uint32(v4))+64))
 						v3 = t12
@@ -21754,7 +22827,7 @@ func (m *Module) Mfn1835(v0, v1, v2, v3 int32) {
 							if v6 != t14 {
 								goto l23
 							}
-							m.Mfn158(v4 + int32(148))
+							m.Mfn159(v4 + int32(148))
 							mem = m.Mmemory
 							t15 := int32(load32(mem, uint64(uint32(v4))+152))
 							v7 = t15
@@ -21766,7 +22839,7 @@ func (m *Module) Mfn1835(v0, v1, v2, v3 int32) {
 						t16 := v4
 						v6 = v6 + int32(1)
 						store32(mem, uint64(uint32(t16))+156, uint32(v6))
-						m.Mfn1915(v4+int32(64), v4+int32(8))
+						m.Mfn1942(v4+int32(64), v4+int32(8))
 						mem = m.Mmemory
 						t17 := int32(load32(mem, uint64(uint32(v4))+64))
 						if t17 != 0 {
@@ -21793,7 +22866,7 @@ func (m *Module) Mfn1835(v0, v1, v2, v3 int32) {
 			store32(mem, uint64(uint32(v0)), uint32(i32(-2)))
 			goto l11
 		case 3, 5:
-			m.Mfn1915(v4+int32(64), v4+int32(8))
+			m.Mfn1942(v4+int32(64), v4+int32(8))
 			mem = m.Mmemory
 			{
 				t21 := int32(load32(mem, uint64(uint32(v4))+64))
@@ -21808,7 +22881,7 @@ func (m *Module) Mfn1835(v0, v1, v2, v3 int32) {
 				goto l17
 			}
 		default:
-			m.Mfn1834(v4+int32(64), v4+int32(8))
+			m.Mfn1861(v4+int32(64), v4+int32(8))
 			mem = m.Mmemory
 			{
 				t23 := int32(load32(mem, uint64(uint32(v4))+64))
@@ -21821,7 +22894,7 @@ func (m *Module) Mfn1835(v0, v1, v2, v3 int32) {
 				v8 = t24
 				t25 := int32(load32(mem, uint64(uint32(v4))+68))
 				v3 = t25
-				m.Mfn1915(v4+int32(64), v4+int32(8))
+				m.Mfn1942(v4+int32(64), v4+int32(8))
 				mem = m.Mmemory
 				{
 					t26 := int32(load32(mem, uint64(uint32(v4))+64))
@@ -21942,7 +23015,7 @@ func (m *Module) Mfn1835(v0, v1, v2, v3 int32) {
 				store32(mem, uint64(uint32(v4))+152, uint32(0))
 				store32(mem, uint64(uint32(v4))+160, uint32(v4+int32(195)))
 				store32(mem, uint64(uint32(v4))+148, uint32(v4+int32(8)))
-				m.Mfn1916(v4+int32(120), v4+int32(148))
+				m.Mfn1943(v4+int32(120), v4+int32(148))
 				mem = m.Mmemory
 				{
 					t33 := int32(load32(mem, uint64(uint32(v4))+120))
@@ -21981,7 +23054,7 @@ func (m *Module) Mfn1835(v0, v1, v2, v3 int32) {
 					v3 = int32(1)
 				l46:
 					{
-						m.Mfn1916(v4+int32(176), v4+int32(64))
+						m.Mfn1943(v4+int32(176), v4+int32(64))
 						mem = m.Mmemory
 						t39 := int32(load32(mem, uint64(uint32(v4))+176))
 						if t39 == int32(-1) {
@@ -22005,7 +23078,7 @@ func (m *Module) Mfn1835(v0, v1, v2, v3 int32) {
 							if v3 != t40 {
 								goto l45
 							}
-							m.Mfn161(v4+int32(196), v3, int32(1), int32(4), int32(12))
+							m.Mfn162(v4+int32(196), v3, int32(1), int32(4), int32(12))
 							mem = m.Mmemory
 							t41 := int32(load32(mem, uint64(uint32(v4))+200))
 							v6 = t41
@@ -22024,7 +23097,7 @@ func (m *Module) Mfn1835(v0, v1, v2, v3 int32) {
 					}
 				}
 			l48:
-				m.Mfn180(v2, v3)
+				m.Mfn181(v2, v3)
 				mem = m.Mmemory
 				m.Mfn41(v6, v2, int32(4), int32(12))
 				mem = m.Mmemory
@@ -22046,7 +23119,7 @@ func (m *Module) Mfn1835(v0, v1, v2, v3 int32) {
 				store32(mem, uint64(uint32(v4))+128, uint32(int32(uint32((v3^i32_rotr(v3, int32(16)))&int32(-0xff0100))>>8)^i32_rotr(v3, int32(8))))
 				store32(mem, uint64(uint32(v4))+132, uint32(v4+int32(196)))
 				store32(mem, uint64(uint32(v4))+120, uint32(v4+int32(8)))
-				m.Mfn1917(v4+int32(148), v4+int32(120))
+				m.Mfn1944(v4+int32(148), v4+int32(120))
 				mem = m.Mmemory
 				{
 					t50 := int32(load32(mem, uint64(uint32(v4))+148))
@@ -22080,7 +23153,7 @@ func (m *Module) Mfn1835(v0, v1, v2, v3 int32) {
 					v2 = int32(1)
 				l54:
 					{
-						m.Mfn1917(v4+int32(64), v4+int32(176))
+						m.Mfn1944(v4+int32(64), v4+int32(176))
 						mem = m.Mmemory
 						t58 := int32(load32(mem, uint64(uint32(v4))+64))
 						if t58 == int32(-1) {
@@ -22091,7 +23164,7 @@ func (m *Module) Mfn1835(v0, v1, v2, v3 int32) {
 							if v2 != t59 {
 								goto l53
 							}
-							m.Mfn161(v4+int32(136), v2, int32(1), int32(4), int32(28))
+							m.Mfn162(v4+int32(136), v2, int32(1), int32(4), int32(28))
 							mem = m.Mmemory
 							t60 := int32(load32(mem, uint64(uint32(v4))+140))
 							v6 = t60
@@ -22130,7 +23203,7 @@ func (m *Module) Mfn1835(v0, v1, v2, v3 int32) {
 						v5 = int32(2)
 						goto l2
 					}
-					m.Mfn670(v4 + int32(136))
+					m.Mfn682(v4 + int32(136))
 					mem = m.Mmemory
 					goto l49
 				}
@@ -22191,7 +23264,7 @@ func (m *Module) Mfn1835(v0, v1, v2, v3 int32) {
 		l57:
 			v6 = int32(0)
 		l61:
-			m.Mfn1915(v4+int32(64), v4+int32(8))
+			m.Mfn1942(v4+int32(64), v4+int32(8))
 			mem = m.Mmemory
 			{
 				t73 := int32(load32(mem, uint64(uint32(v4))+64))
@@ -22219,7 +23292,7 @@ func (m *Module) Mfn1835(v0, v1, v2, v3 int32) {
 	l11:
 		t74 := int32(load32(mem, uint64(uint32(v4))+152))
 		v3 = t74
-		m.Mfn180(v3, v6)
+		m.Mfn181(v3, v6)
 		mem = m.Mmemory
 		t75 := int32(load32(mem, uint64(uint32(v4))+148))
 		m.Mfn41(t75, v3, int32(4), int32(12))
@@ -22227,7 +23300,7 @@ func (m *Module) Mfn1835(v0, v1, v2, v3 int32) {
 l17:
 	m.Mg0 = v4 + int32(208)
 }
-func (m *Module) Mfn1836(v0 int32) {
+func (m *Module) Mfn1863(v0 int32) {
 	var v1, v2, v3 int32
 	t0 := m.Mg0
 	v1 = t0 - int32(16)
@@ -22243,7 +23316,7 @@ func (m *Module) Mfn1836(v0 int32) {
 			t2 := int32(load32(mem, uint64(uint32(v0))+8))
 			v3 = t2
 			if uint32(v3) > uint32(v2) {
-				m.Mfn192(int32(481389), int32(73), int32(481428))
+				m.Mfn193(int32(482301), int32(73), int32(482340))
 				panic("wasm2go: unreachable")
 			}
 			t4 := v1 + int32(8)
@@ -22252,7 +23325,7 @@ func (m *Module) Mfn1836(v0 int32) {
 			if uint32(v3) > uint32(65536) {
 				p3 = v3
 			}
-			m.Mfn1914(t4, t5, p3, int32(1), int32(1))
+			m.Mfn1941(t4, t5, p3, int32(1), int32(1))
 			mem = m.Mmemory
 			t6 := int32(load32(mem, uint64(uint32(v1))+8))
 			v0 = t6
@@ -22267,7 +23340,7 @@ func (m *Module) Mfn1836(v0 int32) {
 l0:
 	m.Mg0 = v1 + int32(16)
 }
-func (m *Module) Mfn1837(v0 int32) {
+func (m *Module) Mfn1864(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
@@ -22294,16 +23367,16 @@ func (m *Module) Mfn1837(v0 int32) {
 			return
 		case 4:
 			t6 := int32(load32(mem, uint64(uint32(v0))+112))
-			m.Mfn1145(t6)
-			m.Mfn1144(v0 + int32(64))
+			m.Mfn1163(t6)
+			m.Mfn1162(v0 + int32(64))
 			if v1 == int32(-1) {
 				return
 			}
-			m.Mfn669(v0)
+			m.Mfn681(v0)
 		}
 	}
 }
-func (m *Module) Mfn1833(v0, v1 int32) {
+func (m *Module) Mfn1860(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14, v15 int32
 	var v16 int64
 	var v17, v18, v19 int32
@@ -22397,7 +23470,7 @@ func (m *Module) Mfn1833(v0, v1 int32) {
 				store64(mem, uint64(uint32(v2))+8, uint64(v16))
 				v14 = v11 + int32(4)
 				if uint32(v14) > uint32(v3) {
-					m.Mfn16(int32(4), v14, v3, int32(490672))
+					m.Mfn16(int32(4), v14, v3, int32(491584))
 					mem = m.Mmemory
 					panic("wasm2go: unreachable")
 				}
@@ -22457,7 +23530,7 @@ func (m *Module) Mfn1833(v0, v1 int32) {
 									v13 = t46
 									store32(mem, uint64(uint32(v2))+276, uint32(v11+int32(-24)))
 									store32(mem, uint64(uint32(v2))+272, uint32(v3+int32(28)))
-									m.Mfn1834(v2+int32(88), v2+int32(272))
+									m.Mfn1861(v2+int32(88), v2+int32(272))
 									mem = m.Mmemory
 									t47 := int32(load32(mem, uint64(uint32(v2))+88))
 									v11 = t47
@@ -22608,7 +23681,7 @@ func (m *Module) Mfn1833(v0, v1 int32) {
 										if uint32(t32) <= uint32(t30-v12) {
 											goto l16
 										}
-										m.Mfn161(v5, v12, v6, int32(1), int32(1))
+										m.Mfn162(v5, v12, v6, int32(1), int32(1))
 										mem = m.Mmemory
 										t33 := int32(load32(mem, uint64(uint32(v1))+32))
 										v12 = t33
@@ -22642,7 +23715,7 @@ func (m *Module) Mfn1833(v0, v1 int32) {
 							goto l12
 						}
 					l20:
-						m.Mfn1835(v2+int32(88), v3, v21, v19)
+						m.Mfn1862(v2+int32(88), v3, v21, v19)
 						mem = m.Mmemory
 						t51 := int32(load32(mem, uint64(uint32(v2))+88))
 						v11 = t51
@@ -22688,9 +23761,9 @@ func (m *Module) Mfn1833(v0, v1 int32) {
 					goto l22
 				}
 			l19:
-				m.Mfn1145(v13)
+				m.Mfn1163(v13)
 				mem = m.Mmemory
-				m.Mfn1144(v2 + int32(272))
+				m.Mfn1162(v2 + int32(272))
 				mem = m.Mmemory
 				goto l7
 			}
@@ -22710,7 +23783,7 @@ func (m *Module) Mfn1833(v0, v1 int32) {
 			if uint32(v11) < uint32(v14) {
 				store32(mem, uint64(uint32(v2))+92, uint32(v14))
 				store32(mem, uint64(uint32(v2))+88, uint32(0))
-				m.Mfn349(v2+int32(88), v11, int32(293580))
+				m.Mfn361(v2+int32(88), v11, int32(293836))
 				panic("wasm2go: unreachable")
 			}
 			store32(mem, uint64(uint32(v2))+16, uint32(0))
@@ -22722,9 +23795,9 @@ func (m *Module) Mfn1833(v0, v1 int32) {
 			store32(mem, uint64(uint32(v2))+104, uint32(v11-v14))
 			store32(mem, uint64(uint32(v2))+92, uint32(v3+v14))
 			store32(mem, uint64(uint32(v2))+96, uint32(v2+int32(8)))
-			m.Mfn650(v2 + int32(88))
+			m.Mfn663(v2 + int32(88))
 			mem = m.Mmemory
-			m.Mfn1836(v2 + int32(8))
+			m.Mfn1863(v2 + int32(8))
 			mem = m.Mmemory
 			t70 := int32(load32(mem, uint64(uint32(v2))+16))
 			store32(mem, uint64(uint32(v2))+96, uint32(t70))
@@ -22760,7 +23833,7 @@ func (m *Module) Mfn1833(v0, v1 int32) {
 			if v12 != int32(13) {
 				goto l28
 			}
-			m.Mfn1837(v2 + int32(88))
+			m.Mfn1864(v2 + int32(88))
 			mem = m.Mmemory
 			t76 := int32(load32(mem, uint64(uint32(v1))+44))
 			v3 = t76
@@ -22777,7 +23850,7 @@ l28:
 l25:
 	m.Mg0 = v2 + int32(336)
 }
-func (m *Module) Mfn1838(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn1865(v0, v1, v2 int32) int32 {
 	var v3 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(32)
@@ -22787,16 +23860,16 @@ func (m *Module) Mfn1838(v0, v1, v2 int32) int32 {
 		store32(mem, uint64(uint32(v3))+20, uint32(v0+v2<<4))
 		store32(mem, uint64(uint32(v3))+28, uint32(178))
 		store32(mem, uint64(uint32(v3))+24, uint32(v3+int32(20)))
-		m.Mfn165(v3+int32(8), int32(149183), v3+int32(24))
-		t1 := m.Mfn166(int32(11), v3+int32(8), int32(478116), int32(44))
+		m.Mfn166(v3+int32(8), int32(149266), v3+int32(24))
+		t1 := m.Mfn167(int32(11), v3+int32(8), int32(478760), int32(44))
 		v2 = t1
 		m.Mg0 = v3 + int32(32)
 		return v2
 	}
-	m.Mfn182(v2, v1, int32(478100))
+	m.Mfn183(v2, v1, int32(478744))
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn1839(v0, v1 int32) int32 {
+func (m *Module) Mfn1866(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -22810,12 +23883,12 @@ func (m *Module) Mfn1839(v0, v1 int32) int32 {
 	store32(mem, uint64(uint32(v2)), uint32(v0))
 	t2 := int32(load32(mem, uint64(uint32(v1))))
 	t3 := int32(load32(mem, uint64(uint32(v1))+4))
-	t4 := m.Mfn494(t2, t3, int32(131393), v2)
+	t4 := m.Mfn507(t2, t3, int32(131393), v2)
 	v1 = t4
 	m.Mg0 = v2 + int32(16)
 	return v1
 }
-func (m *Module) Mfn1841(v0 int32) int32 {
+func (m *Module) Mfn1868(v0 int32) int32 {
 	var v1, v2, v3, v4 int32
 	v1 = int32(0)
 	mem := m.Mmemory
@@ -22831,7 +23904,7 @@ func (m *Module) Mfn1841(v0 int32) int32 {
 				goto l0
 			}
 			if v2 <= int32(-1) {
-				m.Mfn276(int32(587468))
+				m.Mfn277(int32(587980))
 				panic("wasm2go: unreachable")
 			}
 			t1 := int32(load32(mem, uint64(uint32(v0))))
@@ -22858,12 +23931,12 @@ func (m *Module) Mfn1841(v0 int32) int32 {
 l0:
 	return v1
 }
-func (m *Module) Mfn1845(v0, v1 int32) {
+func (m *Module) Mfn1872(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	mem := m.Mmemory
 	{
 		t0 := int32(load32(mem, uint64(uint32(v0))+44))
-		t1 := m.Mfn1841(t0)
+		t1 := m.Mfn1868(t0)
 		mem = m.Mmemory
 		v2 = t1
 		if v2 == 0 {
@@ -22882,14 +23955,14 @@ func (m *Module) Mfn1845(v0, v1 int32) {
 		store32(mem, uint64(uint32(v3))+160, uint32(t5+int32(1)))
 		t6 := int32(load32(mem, uint64(uint32(v3))+156))
 		v4 = t6
-		t7 := m.Mfn675()
+		t7 := m.Mfn687()
 		mem = m.Mmemory
 		v5 = t7
 		t8 := m.Mfn32(int32(1152))
 		mem = m.Mmemory
 		v0 = t8
 		if v0 == 0 {
-			m.Mfn154(int32(8), int32(1152))
+			m.Mfn155(int32(8), int32(1152))
 			panic("wasm2go: unreachable")
 		}
 		mem[uint64(uint32(v0))+1144] = byte(i32(0))
@@ -22905,7 +23978,7 @@ func (m *Module) Mfn1845(v0, v1 int32) {
 		t12 := int64(load64(mem, uint64(uint32(v1))))
 		store64(mem, uint64(uint32(v0)), uint64(t12))
 		store32(mem, uint64(uint32(v0))+60, uint32(v4&int32(-2)))
-		_ = m.Mfn676(v5+int32(8), v0, int32(294996))
+		_ = m.Mfn688(v5+int32(8), v0, int32(295252))
 		mem = m.Mmemory
 		t14 := int32(load32(mem, uint64(uint32(v5))))
 		t15 := v5
@@ -22914,10 +23987,10 @@ func (m *Module) Mfn1845(v0, v1 int32) {
 		if v0 != int32(1) {
 			return
 		}
-		m.Mfn677(v5)
+		m.Mfn689(v5)
 	}
 }
-func (m *Module) Mfn1842(v0 int32) {
+func (m *Module) Mfn1869(v0 int32) {
 	var v1 int32
 	var v2 int64
 	var v3, v4 int32
@@ -22927,7 +24000,7 @@ func (m *Module) Mfn1842(v0 int32) {
 	t0 := m.Mg0
 	v1 = t0 - int32(48)
 	m.Mg0 = v1
-	t1 := m.Mfn706()
+	t1 := m.Mfn718()
 	t2 := v0
 	v2 = t1
 	mem := m.Mmemory
@@ -22938,7 +24011,7 @@ func (m *Module) Mfn1842(v0 int32) {
 	mem[uint64(uint32(v1))+16] = byte(v3)
 	{
 		if v3 == int32(1) {
-			m.Mfn277(v1+int32(16), int32(154268), int32(587316), int32(587348))
+			m.Mfn278(v1+int32(16), int32(154495), int32(587828), int32(587860))
 			panic("wasm2go: unreachable")
 		}
 		t4 := int32(load32(mem, uint64(uint32(v0))+28))
@@ -23068,7 +24141,7 @@ func (m *Module) Mfn1842(v0 int32) {
 					if v7 != t29 {
 						goto l11
 					}
-					m.Mfn161(v1+int32(4), v7, int32(1), int32(1), int32(32))
+					m.Mfn162(v1+int32(4), v7, int32(1), int32(1), int32(32))
 					mem = m.Mmemory
 				}
 			l11:
@@ -23110,7 +24183,7 @@ func (m *Module) Mfn1842(v0 int32) {
 				store64(mem, uint64(uint32(v1))+24, uint64(t41))
 				t42 := int64(load64(mem, uint64(uint32(v3))))
 				store64(mem, uint64(uint32(v1))+16, uint64(t42))
-				m.Mfn1845(v0, v1+int32(16))
+				m.Mfn1872(v0, v1+int32(16))
 				mem = m.Mmemory
 				t43 := v6
 				v4 = v4 + int32(32)
@@ -23125,7 +24198,7 @@ func (m *Module) Mfn1842(v0 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1852(v0 int32) {
+func (m *Module) Mfn1879(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
@@ -23146,11 +24219,11 @@ func (m *Module) Mfn1852(v0 int32) {
 		return
 	}
 l0:
-	m.Mfn154(int32(8), int32(96))
+	m.Mfn155(int32(8), int32(96))
 l1:
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn1862(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn1889(v0, v1, v2, v3 int32) {
 	var v4 int32
 	t0 := m.Mg0
 	v4 = t0 - int32(16)
@@ -23158,13 +24231,13 @@ func (m *Module) Mfn1862(v0, v1, v2, v3 int32) {
 	mem := m.Mmemory
 	store64(mem, uint64(uint32(v4)), uint64(0x400000000))
 	store32(mem, uint64(uint32(v4))+8, uint32(int32(uint32((v3^i32_rotr(v3, int32(16)))&int32(-0xff0100))>>8)^i32_rotr(v3, int32(8))))
-	m.Mfn184(v1, v4)
+	m.Mfn185(v1, v4)
 	mem = m.Mmemory
 	t1 := int64(load64(mem, uint64(uint32(v1))))
 	store64(mem, uint64(uint32(v4)), uint64(t1))
 	t2 := int32(load32(mem, uint64(uint32(v1))+8))
 	store32(mem, uint64(uint32(v4))+8, uint32(t2))
-	m.Mfn185(v4, v2, v2+v3)
+	m.Mfn186(v4, v2, v2+v3)
 	mem = m.Mmemory
 	t3 := int32(load32(mem, uint64(uint32(v4))+8))
 	store32(mem, uint64(uint32(v0))+8, uint32(t3))
@@ -23172,7 +24245,7 @@ func (m *Module) Mfn1862(v0, v1, v2, v3 int32) {
 	store64(mem, uint64(uint32(v0)), uint64(t4))
 	m.Mg0 = v4 + int32(16)
 }
-func (m *Module) Mfn1861(v0, v1, v2 int32) {
+func (m *Module) Mfn1888(v0, v1, v2 int32) {
 	var v3, v4, v5 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(96)
@@ -23180,11 +24253,11 @@ func (m *Module) Mfn1861(v0, v1, v2 int32) {
 	mem := m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v1))+4))
 	t2 := int32(load32(mem, uint64(uint32(v1))+8))
-	m.Mfn1862(v3+int32(40), v2, t1, t2)
+	m.Mfn1889(v3+int32(40), v2, t1, t2)
 	mem = m.Mmemory
 	t3 := int32(load32(mem, uint64(uint32(v1))+16))
 	t4 := int32(load32(mem, uint64(uint32(v1))+20))
-	m.Mfn1862(v3+int32(12), v3+int32(40), t3, t4)
+	m.Mfn1889(v3+int32(12), v3+int32(40), t3, t4)
 	mem = m.Mmemory
 	{
 		t5 := int32(load32(mem, uint64(uint32(v1))+24))
@@ -23197,7 +24270,7 @@ func (m *Module) Mfn1861(v0, v1, v2 int32) {
 		default:
 			store32(mem, uint64(uint32(v3))+48, uint32(0x1000000))
 			store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
-			m.Mfn184(v3+int32(12), v3+int32(40))
+			m.Mfn185(v3+int32(12), v3+int32(40))
 			mem = m.Mmemory
 			t7 := int64(load64(mem, uint64(uint32(v3))+12))
 			store64(mem, uint64(uint32(v3))+80, uint64(t7))
@@ -23205,25 +24278,25 @@ func (m *Module) Mfn1861(v0, v1, v2 int32) {
 			store32(mem, uint64(uint32(v3))+88, uint32(t8))
 			store32(mem, uint64(uint32(v3))+48, uint32(0x1f000000))
 			store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
-			m.Mfn184(v3+int32(80), v3+int32(40))
+			m.Mfn185(v3+int32(80), v3+int32(40))
 			mem = m.Mmemory
 			store32(mem, uint64(uint32(v3))+48, uint32(0x5000000))
 			store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
-			m.Mfn184(v3+int32(80), v3+int32(40))
+			m.Mfn185(v3+int32(80), v3+int32(40))
 			mem = m.Mmemory
-			m.Mfn185(v3+int32(80), int32(0x75553), int32(480600))
+			m.Mfn186(v3+int32(80), int32(481395), int32(481400))
 			mem = m.Mmemory
 			store32(mem, uint64(uint32(v3))+48, uint32(0x6000000))
 			store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
-			m.Mfn184(v3+int32(80), v3+int32(40))
+			m.Mfn185(v3+int32(80), v3+int32(40))
 			mem = m.Mmemory
-			m.Mfn185(v3+int32(80), int32(480600), int32(0x7555e))
+			m.Mfn186(v3+int32(80), int32(481400), int32(481406))
 			mem = m.Mmemory
 			goto l3
 		case 1:
 			store32(mem, uint64(uint32(v3))+48, uint32(0x1000000))
 			store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
-			m.Mfn184(v3+int32(12), v3+int32(40))
+			m.Mfn185(v3+int32(12), v3+int32(40))
 			mem = m.Mmemory
 			t9 := int64(load64(mem, uint64(uint32(v3))+12))
 			store64(mem, uint64(uint32(v3))+80, uint64(t9))
@@ -23231,19 +24304,19 @@ func (m *Module) Mfn1861(v0, v1, v2 int32) {
 			store32(mem, uint64(uint32(v3))+88, uint32(t10))
 			store32(mem, uint64(uint32(v3))+48, uint32(0x1f000000))
 			store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
-			m.Mfn184(v3+int32(80), v3+int32(40))
+			m.Mfn185(v3+int32(80), v3+int32(40))
 			mem = m.Mmemory
 			store32(mem, uint64(uint32(v3))+48, uint32(0x4000000))
 			store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
-			m.Mfn184(v3+int32(80), v3+int32(40))
+			m.Mfn185(v3+int32(80), v3+int32(40))
 			mem = m.Mmemory
-			m.Mfn185(v3+int32(80), int32(0x7555e), int32(480610))
+			m.Mfn186(v3+int32(80), int32(481406), int32(481410))
 			mem = m.Mmemory
 			store32(mem, uint64(uint32(v3))+48, uint32(0))
 			store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
-			m.Mfn184(v3+int32(80), v3+int32(40))
+			m.Mfn185(v3+int32(80), v3+int32(40))
 			mem = m.Mmemory
-			m.Mfn185(v3+int32(80), int32(1), int32(1))
+			m.Mfn186(v3+int32(80), int32(1), int32(1))
 			mem = m.Mmemory
 			goto l3
 		case 2:
@@ -23251,7 +24324,7 @@ func (m *Module) Mfn1861(v0, v1, v2 int32) {
 			v4 = t11
 			store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
 			store32(mem, uint64(uint32(v3))+48, uint32(int32(uint32((v4^i32_rotr(v4, int32(16)))&int32(-0xff0100))>>8)^i32_rotr(v4, int32(8))))
-			m.Mfn184(v3+int32(12), v3+int32(40))
+			m.Mfn185(v3+int32(12), v3+int32(40))
 			mem = m.Mmemory
 			t12 := int64(load64(mem, uint64(uint32(v3))+12))
 			store64(mem, uint64(uint32(v3))+24, uint64(t12))
@@ -23277,7 +24350,7 @@ func (m *Module) Mfn1861(v0, v1, v2 int32) {
 					v5 = t17
 					store64(mem, uint64(uint32(v3))+68, uint64(0x400000000))
 					store32(mem, uint64(uint32(v3))+76, uint32(int32(uint32((v5^i32_rotr(v5, int32(16)))&int32(-0xff0100))>>8)^i32_rotr(v5, int32(8))))
-					m.Mfn184(v3+int32(40), v3+int32(68))
+					m.Mfn185(v3+int32(40), v3+int32(68))
 					mem = m.Mmemory
 					t18 := int64(load64(mem, uint64(uint32(v3))+40))
 					store64(mem, uint64(uint32(v3))+56, uint64(t18))
@@ -23285,11 +24358,11 @@ func (m *Module) Mfn1861(v0, v1, v2 int32) {
 					store32(mem, uint64(uint32(v3))+64, uint32(t19))
 					t20 := int32(load32(mem, uint64(uint32(v2+int32(4)))))
 					t21 := int32(load32(mem, uint64(uint32(v2+int32(8)))))
-					m.Mfn1862(v3+int32(68), v3+int32(56), t20, t21)
+					m.Mfn1889(v3+int32(68), v3+int32(56), t20, t21)
 					mem = m.Mmemory
 					t22 := int32(load32(mem, uint64(uint32(v2+int32(16)))))
 					t23 := int32(load32(mem, uint64(uint32(v2+int32(20)))))
-					m.Mfn1862(v3+int32(24), v3+int32(68), t22, t23)
+					m.Mfn1889(v3+int32(24), v3+int32(68), t22, t23)
 					mem = m.Mmemory
 					v2 = v2 + int32(28)
 					v4 = v4 + int32(-1)
@@ -23310,9 +24383,9 @@ l3:
 	t26 := int32(mem[uint64(uint32(v1))+36])
 	v2 = t26
 	store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
-	t27 := int32(load32(mem, uint64(uint32(v2<<2))+719732))
+	t27 := int32(load32(mem, uint64(uint32(v2<<2))+720260))
 	store32(mem, uint64(uint32(v3))+48, uint32(t27))
-	m.Mfn184(v3+int32(80), v3+int32(40))
+	m.Mfn185(v3+int32(80), v3+int32(40))
 	mem = m.Mmemory
 	t28 := int32(load32(mem, uint64(uint32(v3))+88))
 	store32(mem, uint64(uint32(v0))+8, uint32(t28))
@@ -23320,7 +24393,7 @@ l3:
 	store64(mem, uint64(uint32(v0)), uint64(t29))
 	m.Mg0 = v3 + int32(96)
 }
-func (m *Module) Mfn1863(v0, v1 int32) {
+func (m *Module) Mfn1890(v0, v1 int32) {
 	var v2 int32
 	mem := m.Mmemory
 	{
@@ -23329,7 +24402,7 @@ func (m *Module) Mfn1863(v0, v1 int32) {
 		if uint32(v2) > uint32(3) {
 			goto l0
 		}
-		m.Mfn16(int32(0), int32(4), v2, int32(467352))
+		m.Mfn16(int32(0), int32(4), v2, int32(467892))
 		mem = m.Mmemory
 		panic("wasm2go: unreachable")
 	}
@@ -23342,17 +24415,17 @@ l0:
 	v1 = v2 + int32(-4)
 	store32(mem, uint64(uint32(t3)), uint32(int32(uint32((v1^i32_rotr(v1, int32(16)))&int32(-0xff0100))>>8)^i32_rotr(v1, int32(8))))
 }
-func (m *Module) Mfn1859(v0, v1, v2 int32) {
+func (m *Module) Mfn1886(v0, v1, v2 int32) {
 	var v3, v4 int32
 	var v5 int64
 	t0 := m.Mg0
 	v3 = t0 - int32(96)
 	m.Mg0 = v3
-	m.Mfn196(v3+int32(84), int32(4))
+	m.Mfn197(v3+int32(84), int32(4))
 	mem := m.Mmemory
 	store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
 	store32(mem, uint64(uint32(v3))+48, uint32(int32(uint32((v2^i32_rotr(v2, int32(16)))&int32(-0xff0100))>>8)^i32_rotr(v2, int32(8))))
-	m.Mfn184(v3+int32(84), v3+int32(40))
+	m.Mfn185(v3+int32(84), v3+int32(40))
 	mem = m.Mmemory
 	t1 := int64(load64(mem, uint64(uint32(v3))+84))
 	store64(mem, uint64(uint32(v3))+72, uint64(t1))
@@ -23388,19 +24461,19 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 												p5 = int32(0x13000000)
 											}
 											store32(mem, uint64(uint32(t6))+48, uint32(p5))
-											m.Mfn184(v3+int32(72), v3+int32(40))
+											m.Mfn185(v3+int32(72), v3+int32(40))
 											mem = m.Mmemory
 											t7 := int64(load64(mem, uint64(uint32(v3))+72))
 											store64(mem, uint64(uint32(v3))+8, uint64(t7))
 											t8 := int32(load32(mem, uint64(uint32(v3))+80))
 											store32(mem, uint64(uint32(v3))+16, uint32(t8))
-											m.Mfn1861(v3+int32(24), v1, v3+int32(8))
+											m.Mfn1888(v3+int32(24), v1, v3+int32(8))
 											mem = m.Mmemory
 											goto l9
 										case 10:
 											store32(mem, uint64(uint32(v3))+48, uint32(i32(-0xa000001)))
 											store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
-											m.Mfn184(v3+int32(72), v3+int32(40))
+											m.Mfn185(v3+int32(72), v3+int32(40))
 											mem = m.Mmemory
 											t9 := int32(load32(mem, uint64(uint32(v3))+80))
 											t10 := v3
@@ -23419,7 +24492,7 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 										case 3:
 											store32(mem, uint64(uint32(v3))+48, uint32(v4))
 											store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
-											m.Mfn184(v3+int32(72), v3+int32(40))
+											m.Mfn185(v3+int32(72), v3+int32(40))
 											mem = m.Mmemory
 											t13 := int64(load64(mem, uint64(uint32(v3))+72))
 											store64(mem, uint64(uint32(v3))+8, uint64(t13))
@@ -23429,7 +24502,7 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 										case 1, 8:
 											store32(mem, uint64(uint32(v3))+48, uint32(0xe000000))
 											store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
-											m.Mfn184(v3+int32(72), v3+int32(40))
+											m.Mfn185(v3+int32(72), v3+int32(40))
 											mem = m.Mmemory
 											t15 := int64(load64(mem, uint64(uint32(v3))+72))
 											store64(mem, uint64(uint32(v3))+8, uint64(t15))
@@ -23464,7 +24537,7 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 														store32(mem, uint64(uint32(v3))+52, uint32(v1))
 														store32(mem, uint64(uint32(v3))+92, uint32(0xd000000))
 														store64(mem, uint64(uint32(v3))+84, uint64(0x400000000))
-														m.Mfn184(v3+int32(40), v3+int32(84))
+														m.Mfn185(v3+int32(40), v3+int32(84))
 														mem = m.Mmemory
 														t60 := int64(load64(mem, uint64(uint32(v3))+40))
 														t61 := v3
@@ -23477,7 +24550,7 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 														if v2 != int32(v5) {
 															goto l23
 														}
-														m.Mfn487(v3 + int32(72))
+														m.Mfn500(v3 + int32(72))
 														mem = m.Mmemory
 													l23:
 														t64 := int32(load32(mem, uint64(uint32(v3))+76))
@@ -23487,7 +24560,7 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 														store32(mem, uint64(uint32(v3))+64, uint32(v2+int32(1)))
 														store32(mem, uint64(uint32(v3))+92, uint32(i32(-1)))
 														store64(mem, uint64(uint32(v3))+84, uint64(0x400000000))
-														m.Mfn184(v3+int32(56), v3+int32(84))
+														m.Mfn185(v3+int32(56), v3+int32(84))
 														mem = m.Mmemory
 														t66 := int64(load64(mem, uint64(uint32(v3))+56))
 														store64(mem, uint64(uint32(v3))+72, uint64(t66))
@@ -23495,11 +24568,11 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 														store32(mem, uint64(uint32(v3))+80, uint32(t67))
 														t68 := int32(load32(mem, uint64(uint32(v1+int32(4)))))
 														t69 := int32(load32(mem, uint64(uint32(v1+int32(8)))))
-														m.Mfn1862(v3+int32(56), v3+int32(72), t68, t69)
+														m.Mfn1889(v3+int32(56), v3+int32(72), t68, t69)
 														mem = m.Mmemory
 														store32(mem, uint64(uint32(v3))+92, uint32(i32(-1)))
 														store64(mem, uint64(uint32(v3))+84, uint64(0x400000000))
-														m.Mfn184(v3+int32(56), v3+int32(84))
+														m.Mfn185(v3+int32(56), v3+int32(84))
 														mem = m.Mmemory
 														t70 := int64(load64(mem, uint64(uint32(v3))+56))
 														store64(mem, uint64(uint32(v3))+8, uint64(t70))
@@ -23519,7 +24592,7 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 												store64(mem, uint64(uint32(v3))+24, uint64(t73))
 												store32(mem, uint64(uint32(v3))+48, uint32(i32(-1)))
 												store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
-												m.Mfn184(v3+int32(24), v3+int32(40))
+												m.Mfn185(v3+int32(24), v3+int32(40))
 												mem = m.Mmemory
 												{
 													t74 := int32(load32(mem, uint64(uint32(v3))+32))
@@ -23528,7 +24601,7 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 													if v1 != t75 {
 														goto l25
 													}
-													m.Mfn487(v3 + int32(24))
+													m.Mfn500(v3 + int32(24))
 													mem = m.Mmemory
 												}
 											l25:
@@ -23537,7 +24610,7 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 												store32(mem, uint64(uint32(v3))+32, uint32(v1+int32(1)))
 												store32(mem, uint64(uint32(v3))+48, uint32(i32(-1)))
 												store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
-												m.Mfn184(v3+int32(24), v3+int32(40))
+												m.Mfn185(v3+int32(24), v3+int32(40))
 												mem = m.Mmemory
 												goto l9
 											default:
@@ -23565,7 +24638,7 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 															p22 = int32(0x13000000)
 														}
 														store32(mem, uint64(uint32(t23))+92, uint32(p22))
-														m.Mfn184(v3+int32(40), v3+int32(84))
+														m.Mfn185(v3+int32(40), v3+int32(84))
 														mem = m.Mmemory
 														t24 := int64(load64(mem, uint64(uint32(v3))+40))
 														t25 := v3
@@ -23578,7 +24651,7 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 														if v2 != int32(v5) {
 															goto l18
 														}
-														m.Mfn487(v3 + int32(72))
+														m.Mfn500(v3 + int32(72))
 														mem = m.Mmemory
 													l18:
 														t28 := int32(load32(mem, uint64(uint32(v3))+76))
@@ -23588,13 +24661,13 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 														store32(mem, uint64(uint32(v3))+64, uint32(v2+int32(1)))
 														store64(mem, uint64(uint32(v3))+84, uint64(0x400000000))
 														store32(mem, uint64(uint32(v3))+92, uint32(i32(-1)))
-														m.Mfn184(v3+int32(56), v3+int32(84))
+														m.Mfn185(v3+int32(56), v3+int32(84))
 														mem = m.Mmemory
 														t30 := int64(load64(mem, uint64(uint32(v3))+56))
 														store64(mem, uint64(uint32(v3))+72, uint64(t30))
 														t31 := int32(load32(mem, uint64(uint32(v3))+64))
 														store32(mem, uint64(uint32(v3))+80, uint32(t31))
-														m.Mfn1861(v3+int32(8), v1, v3+int32(72))
+														m.Mfn1888(v3+int32(8), v1, v3+int32(72))
 														mem = m.Mmemory
 														v1 = v1 + int32(40)
 														v4 = v4 + int32(-1)
@@ -23610,7 +24683,7 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 												store64(mem, uint64(uint32(v3))+24, uint64(t33))
 												store32(mem, uint64(uint32(v3))+48, uint32(i32(-1)))
 												store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
-												m.Mfn184(v3+int32(24), v3+int32(40))
+												m.Mfn185(v3+int32(24), v3+int32(40))
 												mem = m.Mmemory
 												{
 													t34 := int32(load32(mem, uint64(uint32(v3))+32))
@@ -23619,7 +24692,7 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 													if v1 != t35 {
 														goto l20
 													}
-													m.Mfn487(v3 + int32(24))
+													m.Mfn500(v3 + int32(24))
 													mem = m.Mmemory
 												}
 											l20:
@@ -23628,14 +24701,14 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 												store32(mem, uint64(uint32(v3))+32, uint32(v1+int32(1)))
 												store32(mem, uint64(uint32(v3))+48, uint32(i32(-1)))
 												store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
-												m.Mfn184(v3+int32(24), v3+int32(40))
+												m.Mfn185(v3+int32(24), v3+int32(40))
 												mem = m.Mmemory
 												goto l9
 											}
 										case 2:
 											store32(mem, uint64(uint32(v3))+48, uint32(0x2000000))
 											store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
-											m.Mfn184(v3+int32(72), v3+int32(40))
+											m.Mfn185(v3+int32(72), v3+int32(40))
 											mem = m.Mmemory
 											t37 := int64(load64(mem, uint64(uint32(v3))+72))
 											store64(mem, uint64(uint32(v3))+8, uint64(t37))
@@ -23646,18 +24719,18 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 								l12:
 									t39 := int32(load32(mem, uint64(uint32(v1))+8))
 									t40 := int32(load32(mem, uint64(uint32(v1))+12))
-									m.Mfn1862(v3+int32(24), v3+int32(8), t39, t40)
+									m.Mfn1889(v3+int32(24), v3+int32(8), t39, t40)
 									mem = m.Mmemory
 									store32(mem, uint64(uint32(v3))+48, uint32(i32(-1)))
 									store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
-									m.Mfn184(v3+int32(24), v3+int32(40))
+									m.Mfn185(v3+int32(24), v3+int32(40))
 									mem = m.Mmemory
 									goto l9
 								}
 							l4:
 								store32(mem, uint64(uint32(v3))+48, uint32(0x4000000))
 								store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
-								m.Mfn184(v3+int32(72), v3+int32(40))
+								m.Mfn185(v3+int32(72), v3+int32(40))
 								mem = m.Mmemory
 								t41 := int64(load64(mem, uint64(uint32(v3))+72))
 								store64(mem, uint64(uint32(v3))+8, uint64(t41))
@@ -23667,7 +24740,7 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 						l13:
 							t43 := int32(load32(mem, uint64(uint32(v1))+8))
 							t44 := int32(load32(mem, uint64(uint32(v1))+12))
-							m.Mfn1862(v3+int32(24), v3+int32(8), t43, t44)
+							m.Mfn1889(v3+int32(24), v3+int32(8), t43, t44)
 							mem = m.Mmemory
 							t45 := int32(mem[uint64(uint32(v1))+16])
 							v2 = t45
@@ -23678,7 +24751,7 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 								if v1 != t47 {
 									goto l21
 								}
-								m.Mfn487(v3 + int32(24))
+								m.Mfn500(v3 + int32(24))
 								mem = m.Mmemory
 							}
 						l21:
@@ -23690,7 +24763,7 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 					l5:
 						store32(mem, uint64(uint32(v3))+48, uint32(0x5000000))
 						store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
-						m.Mfn184(v3+int32(72), v3+int32(40))
+						m.Mfn185(v3+int32(72), v3+int32(40))
 						mem = m.Mmemory
 						t49 := int64(load64(mem, uint64(uint32(v3))+72))
 						store64(mem, uint64(uint32(v3))+8, uint64(t49))
@@ -23700,24 +24773,24 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 				l14:
 					t51 := int32(load32(mem, uint64(uint32(v1))+8))
 					t52 := int32(load32(mem, uint64(uint32(v1))+12))
-					m.Mfn1862(v3+int32(40), v3+int32(8), t51, t52)
+					m.Mfn1889(v3+int32(40), v3+int32(8), t51, t52)
 					mem = m.Mmemory
 					t53 := int32(load32(mem, uint64(uint32(v1))+20))
 					t54 := int32(load32(mem, uint64(uint32(v1))+24))
-					m.Mfn1862(v3+int32(24), v3+int32(40), t53, t54)
+					m.Mfn1889(v3+int32(24), v3+int32(40), t53, t54)
 					mem = m.Mmemory
 					t55 := int32(load32(mem, uint64(uint32(v1))+28))
 					v1 = t55
 					store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
 					store32(mem, uint64(uint32(v3))+48, uint32(int32(uint32((v1^i32_rotr(v1, int32(16)))&int32(-0xff0100))>>8)^i32_rotr(v1, int32(8))))
-					m.Mfn184(v3+int32(24), v3+int32(40))
+					m.Mfn185(v3+int32(24), v3+int32(40))
 					mem = m.Mmemory
 					goto l9
 				}
 			l6:
 				store64(mem, uint64(uint32(v3))+40, uint64(0x400000000))
 				store32(mem, uint64(uint32(v3))+48, uint32(int32(uint32((v2^i32_rotr(v2, int32(16)))&int32(-0xff0100))>>8)^i32_rotr(v2, int32(8))))
-				m.Mfn184(v3+int32(72), v3+int32(40))
+				m.Mfn185(v3+int32(72), v3+int32(40))
 				mem = m.Mmemory
 				t77 := int64(load64(mem, uint64(uint32(v3))+72))
 				store64(mem, uint64(uint32(v3))+8, uint64(t77))
@@ -23727,14 +24800,14 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 		l15:
 			t79 := int32(load32(mem, uint64(uint32(v1))+8))
 			t80 := int32(load32(mem, uint64(uint32(v1))+12))
-			m.Mfn1862(v3+int32(24), v3+int32(8), t79, t80)
+			m.Mfn1889(v3+int32(24), v3+int32(8), t79, t80)
 			mem = m.Mmemory
 			goto l9
 		}
 	l10:
 		t81 := int32(load32(mem, uint64(uint32(v1))+8))
 		t82 := int32(load32(mem, uint64(uint32(v1))+12))
-		m.Mfn1862(v3+int32(24), v3+int32(8), t81, t82)
+		m.Mfn1889(v3+int32(24), v3+int32(8), t81, t82)
 		mem = m.Mmemory
 		{
 			t83 := int32(load32(mem, uint64(uint32(v3))+32))
@@ -23743,7 +24816,7 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 			if v1 != t84 {
 				goto l26
 			}
-			m.Mfn487(v3 + int32(24))
+			m.Mfn500(v3 + int32(24))
 			mem = m.Mmemory
 		}
 	l26:
@@ -23752,10 +24825,10 @@ func (m *Module) Mfn1859(v0, v1, v2 int32) {
 		store32(mem, uint64(uint32(v3))+32, uint32(v1+int32(1)))
 	}
 l9:
-	m.Mfn1863(v0, v3+int32(24))
+	m.Mfn1890(v0, v3+int32(24))
 	m.Mg0 = v3 + int32(96)
 }
-func (m *Module) Mfn1860(v0, v1 int32) {
+func (m *Module) Mfn1887(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	mem := m.Mmemory
 	{
@@ -23772,7 +24845,7 @@ func (m *Module) Mfn1860(v0, v1 int32) {
 		if uint32(t5) <= uint32(t3-v5) {
 			goto l0
 		}
-		m.Mfn161(v0, v5, v4, int32(1), int32(1))
+		m.Mfn162(v0, v5, v4, int32(1), int32(1))
 		mem = m.Mmemory
 		t6 := int32(load32(mem, uint64(uint32(v0))+8))
 		v5 = t6
@@ -23794,7 +24867,7 @@ l1:
 	t9 := int32(load32(mem, uint64(uint32(v1))))
 	m.Mfn41(t8, t9, int32(1), int32(1))
 }
-func (m *Module) Mfn1853(v0, v1, v2 int32, v3 int64) {
+func (m *Module) Mfn1880(v0, v1, v2 int32, v3 int64) {
 	var v4, v5, v6, v7 int32
 	t0 := m.Mg0
 	v4 = t0 - int32(32)
@@ -23810,7 +24883,7 @@ func (m *Module) Mfn1853(v0, v1, v2 int32, v3 int64) {
 	}
 	v7 = p3
 	store32(mem, uint64(uint32(t2))+60, uint32(v7))
-	m.Mfn1859(v4+int32(4), v1, v7)
+	m.Mfn1886(v4+int32(4), v1, v7)
 	mem = m.Mmemory
 	t4 := int32(load32(mem, uint64(uint32(v4))+4))
 	store32(mem, uint64(uint32(v4))+24, uint32(t4))
@@ -23821,7 +24894,7 @@ func (m *Module) Mfn1853(v0, v1, v2 int32, v3 int64) {
 	store32(mem, uint64(uint32(v4))+20, uint32(v5))
 	t7 := int32(load32(mem, uint64(uint32(v4))+12))
 	store32(mem, uint64(uint32(v4))+28, uint32(v5+t7))
-	m.Mfn1860(v0+int32(24), v4+int32(16))
+	m.Mfn1887(v0+int32(24), v4+int32(16))
 	mem = m.Mmemory
 	{
 		t8 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -23832,7 +24905,7 @@ func (m *Module) Mfn1853(v0, v1, v2 int32, v3 int64) {
 		if t10 != v6 {
 			goto l0
 		}
-		m.Mfn1786(v0)
+		m.Mfn1813(v0)
 		mem = m.Mmemory
 		t11 := int32(load32(mem, uint64(uint32(v0))))
 		v6 = t11
@@ -23856,12 +24929,12 @@ l0:
 	store64(mem, uint64(uint32(v0))+40, uint64(v3))
 	m.Mg0 = v4 + int32(32)
 }
-func (m *Module) Mfn3866(v0, v1, v2, v3, v4 int32) {
+func (m *Module) Mfn3898(v0, v1, v2, v3, v4 int32) {
 	var v5, v6 int32
 	mem := m.Mmemory
 	switch v3 & int32(3) {
 	case 3:
-		m.Mfn9(int32(586628), int32(40), int32(586912))
+		m.Mfn9(int32(587140), int32(40), int32(587424))
 		mem = m.Mmemory
 		panic("wasm2go: unreachable")
 	default:
@@ -23883,7 +24956,7 @@ func (m *Module) Mfn3866(v0, v1, v2, v3, v4 int32) {
 		if v3 == 0 {
 			switch v4 & int32(3) {
 			default:
-				m.Mfn9(int32(586796), int32(67), int32(586864))
+				m.Mfn9(int32(587308), int32(67), int32(587376))
 				mem = m.Mmemory
 				panic("wasm2go: unreachable")
 			case 0, 2:
@@ -23902,7 +24975,7 @@ func (m *Module) Mfn3866(v0, v1, v2, v3, v4 int32) {
 			t6 := int32(load32(mem, uint64(uint32(v1))+4))
 			v4 = t6
 			if v4 == 0 {
-				m.Mfn132(int32(586880))
+				m.Mfn133(int32(587392))
 				mem = m.Mmemory
 				panic("wasm2go: unreachable")
 			}
@@ -23930,7 +25003,7 @@ func (m *Module) Mfn3866(v0, v1, v2, v3, v4 int32) {
 			t10 := int32(load32(mem, uint64(uint32(v1))))
 			v4 = t10
 			if v4 == 0 {
-				m.Mfn132(int32(586896))
+				m.Mfn133(int32(587408))
 				mem = m.Mmemory
 				panic("wasm2go: unreachable")
 			}
@@ -23963,7 +25036,7 @@ func (m *Module) Mfn3866(v0, v1, v2, v3, v4 int32) {
 			goto l16
 		}
 		if v5 != 0 {
-			m.Mfn9(int32(586524), int32(37), int32(586564))
+			m.Mfn9(int32(587036), int32(37), int32(587076))
 			mem = m.Mmemory
 			panic("wasm2go: unreachable")
 		}
@@ -23980,7 +25053,7 @@ l4:
 	store32(mem, uint64(uint32(v0))+4, uint32(v4))
 	store32(mem, uint64(uint32(v0)), uint32(v1))
 }
-func (m *Module) Mfn1854(v0 int32) {
+func (m *Module) Mfn1881(v0 int32) {
 	var v1, v2, v3, v4 int32
 	t0 := m.Mg0
 	v1 = t0 - int32(16)
@@ -23997,12 +25070,12 @@ l5:
 		mem[uint64(uint32(v1))+15] = byte(v2)
 		{
 			if v2 == int32(1) {
-				m.Mfn277(v1+int32(15), int32(154268), int32(587316), int32(587348))
+				m.Mfn278(v1+int32(15), int32(154495), int32(587828), int32(587860))
 				mem = m.Mmemory
 				panic("wasm2go: unreachable")
 			}
 			t3 := int32(load32(mem, uint64(uint32(v0))))
-			m.Mfn3866(v1, v0+int32(8), v0, t3, int32(0))
+			m.Mfn3898(v1, v0+int32(8), v0, t3, int32(0))
 			mem = m.Mmemory
 			{
 				t4 := int32(load32(mem, uint64(uint32(v1))))
@@ -24044,7 +25117,7 @@ l5:
 l4:
 	m.Mg0 = v1 + int32(16)
 }
-func (m *Module) Mfn1846(v0 int32) {
+func (m *Module) Mfn1873(v0 int32) {
 	var v1, v2 int32
 	t0 := m.Mg0
 	v1 = t0 - int32(48)
@@ -24055,7 +25128,7 @@ func (m *Module) Mfn1846(v0 int32) {
 	mem[uint64(uint32(v0))+32] = byte(i32(1))
 	mem[uint64(uint32(v1))+8] = byte(v2)
 	if v2 == int32(1) {
-		m.Mfn277(v1+int32(8), int32(154268), int32(587316), int32(587348))
+		m.Mfn278(v1+int32(8), int32(154495), int32(587828), int32(587860))
 		panic("wasm2go: unreachable")
 	}
 	mem[uint64(uint32(v0))+298] = byte(i32(1))
@@ -24065,24 +25138,24 @@ func (m *Module) Mfn1846(v0 int32) {
 			goto l1
 		}
 		store32(mem, uint64(uint32(v1))+8, uint32(i32(-0x7ffffff7)))
-		m.Mfn1852(v1)
+		m.Mfn1879(v1)
 		mem = m.Mmemory
 		t3 := int32(load32(mem, uint64(uint32(v1))+4))
 		v2 = t3
 		t4 := int32(load32(mem, uint64(uint32(v1))))
-		t5 := m.Mfn706()
+		t5 := m.Mfn718()
 		mem = m.Mmemory
-		m.Mfn1853(v0+int32(128), v1+int32(8), t4, t5)
+		m.Mfn1880(v0+int32(128), v1+int32(8), t4, t5)
 		mem = m.Mmemory
-		m.Mfn662(v2)
+		m.Mfn674(v2)
 		mem = m.Mmemory
 	}
 l1:
 	mem[uint64(uint32(v0))+32] = byte(i32(0))
-	m.Mfn1854(v0 + int32(304))
+	m.Mfn1881(v0 + int32(304))
 	m.Mg0 = v1 + int32(48)
 }
-func (m *Module) Mfn1844(v0, v1 int32) int32 {
+func (m *Module) Mfn1871(v0, v1 int32) int32 {
 	var v2, v3 int32
 	var v4, v5 int64
 	var v6, v7, v8, v9, v10 int32
@@ -24105,7 +25178,7 @@ func (m *Module) Mfn1844(v0, v1 int32) int32 {
 		if t2 == 0 {
 			goto l1
 		}
-		t3 := m.Mfn966(v1)
+		t3 := m.Mfn977(v1)
 		mem = m.Mmemory
 		v4 = t3
 		v5 = int64(uint64(v4)>>25) * int64(72340172838076673)
@@ -24180,11 +25253,11 @@ l1:
 	m.Mg0 = v2 + int32(16)
 	return v3
 l0:
-	m.Mfn277(v2+int32(15), int32(154268), int32(587316), int32(587348))
+	m.Mfn278(v2+int32(15), int32(154495), int32(587828), int32(587860))
 l7:
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn1855(v0, v1 int32) {
+func (m *Module) Mfn1882(v0, v1 int32) {
 	var v2 int32
 	mem := m.Mmemory
 	if v1 == 0 {
@@ -24203,7 +25276,7 @@ l2:
 				goto l1
 			}
 			t3 := int32(load32(mem, uint64(uint32(v0))))
-			m.Mfn1138(t3)
+			m.Mfn1156(t3)
 			mem = m.Mmemory
 		}
 	l1:
@@ -24214,7 +25287,7 @@ l2:
 		}
 	}
 }
-func (m *Module) Mfn1856(v0 int32) {
+func (m *Module) Mfn1883(v0 int32) {
 	var v1, v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v1 = t0 - int32(16)
@@ -24241,7 +25314,7 @@ func (m *Module) Mfn1856(v0 int32) {
 				mem[uint64(uint32(v4))] = byte(i32(1))
 				mem[uint64(uint32(v1))+15] = byte(v5)
 				if v5 == int32(1) {
-					m.Mfn277(v1+int32(15), int32(154268), int32(587316), int32(587348))
+					m.Mfn278(v1+int32(15), int32(154495), int32(587828), int32(587860))
 					panic("wasm2go: unreachable")
 				}
 				store32(mem, uint64(uint32(v1))+4, uint32(v4))
@@ -24250,7 +25323,7 @@ func (m *Module) Mfn1856(v0 int32) {
 				store32(mem, uint64(uint32(t5)), uint32(v5))
 				t6 := int32(load32(mem, uint64(uint32(v5))))
 				store32(mem, uint64(uint32(v1))+8, uint32(t6))
-				m.Mfn1857(v1)
+				m.Mfn1884(v1)
 				mem = m.Mmemory
 				v2 = v2 + int32(16)
 				if v2 != int32(128) {
@@ -24266,13 +25339,13 @@ func (m *Module) Mfn1856(v0 int32) {
 		if v2 != int32(1) {
 			goto l3
 		}
-		m.Mfn1858(v0)
+		m.Mfn1885(v0)
 	l3:
 		m.Mg0 = v1 + int32(16)
 		return
 	}
 }
-func (m *Module) Mfn1847(v0 int32) {
+func (m *Module) Mfn1874(v0 int32) {
 	var v1, v2, v3, v4 int32
 	var v5 int64
 	var v6, v7 int32
@@ -24306,7 +25379,7 @@ l0:
 			goto l1
 		}
 		t6 := int32(load32(mem, uint64(uint32(v0))+56))
-		m.Mfn126(t6)
+		m.Mfn127(t6)
 		mem = m.Mmemory
 	}
 l1:
@@ -24317,7 +25390,7 @@ l1:
 	v1 = v0 + int32(16)
 	t9 := int32(load32(mem, uint64(uint32(v1))))
 	t10 := int32(load32(mem, uint64(uint32(v0+int32(20)))))
-	m.Mfn1855(t9, t10)
+	m.Mfn1882(t9, t10)
 	mem = m.Mmemory
 	t11 := int32(load32(mem, uint64(uint32(v0))+12))
 	t12 := int32(load32(mem, uint64(uint32(v1))))
@@ -24371,7 +25444,7 @@ l1:
 						goto l6
 					}
 					t21 := int32(load32(mem, uint64(uint32(v7))))
-					m.Mfn1137(t21)
+					m.Mfn1155(t21)
 					mem = m.Mmemory
 				}
 			l6:
@@ -24395,7 +25468,7 @@ l1:
 	}
 l2:
 	t24 := int32(load32(mem, uint64(uint32(v0))+60))
-	m.Mfn1856(t24)
+	m.Mfn1883(t24)
 	mem = m.Mmemory
 	{
 		if v0 == int32(-1) {
@@ -24411,7 +25484,7 @@ l2:
 		m.Mfn10(v0, int32(80), int32(8))
 	}
 }
-func (m *Module) Mfn1840(v0, v1 int32) {
+func (m *Module) Mfn1867(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8 int32
 	var v9 int64
 	var v10 int32
@@ -24426,7 +25499,7 @@ func (m *Module) Mfn1840(v0, v1 int32) {
 		{
 			t1 := int32(load32(mem, uint64(uint32(v0))))
 			t2 := int32(load32(mem, uint64(uint32(t1))))
-			t3 := m.Mfn1841(t2)
+			t3 := m.Mfn1868(t2)
 			mem = m.Mmemory
 			v3 = t3
 			if v3 == 0 {
@@ -24461,7 +25534,7 @@ func (m *Module) Mfn1840(v0, v1 int32) {
 				case 4:
 					t58 := int64(load64(mem, uint64(uint32(v3))+24))
 					v15 = t58
-					t59 := m.Mfn706()
+					t59 := m.Mfn718()
 					mem = m.Mmemory
 					v9 = t59
 					t60 := int32(load32(mem, uint64(uint32(v0))))
@@ -24472,7 +25545,7 @@ func (m *Module) Mfn1840(v0, v1 int32) {
 					mem[uint64(uint32(v2))+40] = byte(v5)
 					{
 						if v5 == int32(1) {
-							m.Mfn277(v2+int32(40), int32(154268), int32(587316), int32(587348))
+							m.Mfn278(v2+int32(40), int32(154495), int32(587828), int32(587860))
 							mem = m.Mmemory
 							panic("wasm2go: unreachable")
 						}
@@ -24527,7 +25600,7 @@ func (m *Module) Mfn1840(v0, v1 int32) {
 							if p79 == 0 {
 								goto l23
 							}
-							m.Mfn1842(v4)
+							m.Mfn1869(v4)
 							mem = m.Mmemory
 						}
 					l23:
@@ -24536,7 +25609,7 @@ func (m *Module) Mfn1840(v0, v1 int32) {
 						mem[uint64(uint32(v4))] = byte(i32(1))
 						mem[uint64(uint32(v2))+40] = byte(v5)
 						if v5 == int32(1) {
-							m.Mfn277(v2+int32(40), int32(154268), int32(587316), int32(587348))
+							m.Mfn278(v2+int32(40), int32(154495), int32(587828), int32(587860))
 							mem = m.Mmemory
 							panic("wasm2go: unreachable")
 						}
@@ -24545,7 +25618,7 @@ func (m *Module) Mfn1840(v0, v1 int32) {
 							if uint32(t82) < uint32(2) {
 								goto l25
 							}
-							t83 := m.Mfn706()
+							t83 := m.Mfn718()
 							mem = m.Mmemory
 							v9 = t83
 							t84 := int32(mem[uint64(uint32(v1))+40])
@@ -24553,7 +25626,7 @@ func (m *Module) Mfn1840(v0, v1 int32) {
 							mem[uint64(uint32(v1))+40] = byte(i32(1))
 							mem[uint64(uint32(v2))+40] = byte(v5)
 							if v5 == int32(1) {
-								m.Mfn277(v2+int32(40), int32(154268), int32(587316), int32(587348))
+								m.Mfn278(v2+int32(40), int32(154495), int32(587828), int32(587860))
 								mem = m.Mmemory
 								panic("wasm2go: unreachable")
 							}
@@ -24585,9 +25658,9 @@ func (m *Module) Mfn1840(v0, v1 int32) {
 							if t91 != 0 {
 								goto l25
 							}
-							m.Mfn1796(v3+int32(12), v0)
+							m.Mfn1823(v3+int32(12), v0)
 							mem = m.Mmemory
-							m.Mfn1846(v1 + int32(8))
+							m.Mfn1873(v1 + int32(8))
 							mem = m.Mmemory
 						}
 					l25:
@@ -24595,15 +25668,15 @@ func (m *Module) Mfn1840(v0, v1 int32) {
 						goto l6
 					}
 				default:
-					m.Mfn1842(v4)
+					m.Mfn1869(v4)
 					mem = m.Mmemory
 					store32(mem, uint64(uint32(v2))+48, uint32(1000000006))
-					m.Mfn787(v2 + int32(40))
+					m.Mfn799(v2 + int32(40))
 					mem = m.Mmemory
 					goto l6
 				case 1:
 					store64(mem, uint64(uint32(v2))+48, uint64(i64(-0x7ffffffec46535fe)))
-					m.Mfn787(v2 + int32(40))
+					m.Mfn799(v2 + int32(40))
 					mem = m.Mmemory
 					goto l6
 				case 2:
@@ -24614,7 +25687,7 @@ func (m *Module) Mfn1840(v0, v1 int32) {
 					mem[uint64(uint32(v3))+32] = byte(i32(1))
 					mem[uint64(uint32(v2))+24] = byte(v1)
 					if v1 == int32(1) {
-						m.Mfn277(v2+int32(24), int32(154268), int32(587316), int32(587348))
+						m.Mfn278(v2+int32(24), int32(154495), int32(587828), int32(587860))
 						mem = m.Mmemory
 						panic("wasm2go: unreachable")
 					}
@@ -24673,7 +25746,7 @@ func (m *Module) Mfn1840(v0, v1 int32) {
 									if v14 != t17 {
 										goto l13
 									}
-									m.Mfn1843(v2 + int32(40))
+									m.Mfn1870(v2 + int32(40))
 									mem = m.Mmemory
 								}
 							l13:
@@ -24696,7 +25769,7 @@ func (m *Module) Mfn1840(v0, v1 int32) {
 								t23 := v2
 								v10 = v14 + int32(1)
 								store32(mem, uint64(uint32(t23))+48, uint32(v10))
-								m.Mfn1136(v8, v12)
+								m.Mfn1154(v8, v12)
 								mem = m.Mmemory
 								t24 := int32(load32(mem, uint64(uint32(v13))))
 								v4 = t24
@@ -24708,7 +25781,7 @@ func (m *Module) Mfn1840(v0, v1 int32) {
 									goto l12
 								}
 								t27 := int32(load32(mem, uint64(uint32(v13))))
-								m.Mfn1137(t27)
+								m.Mfn1155(t27)
 								mem = m.Mmemory
 							}
 						l12:
@@ -24743,7 +25816,7 @@ func (m *Module) Mfn1840(v0, v1 int32) {
 									store64(mem, uint64(uint32(v4)), uint64(t33))
 									mem[uint64(uint32(v2))+52] = byte(i32(6))
 									store32(mem, uint64(uint32(v2))+48, uint32(1000000003))
-									m.Mfn787(v2 + int32(40))
+									m.Mfn799(v2 + int32(40))
 									mem = m.Mmemory
 									fallthrough
 								case 0:
@@ -24770,7 +25843,7 @@ func (m *Module) Mfn1840(v0, v1 int32) {
 						}
 						t43 := v4
 						v0 = v1 + int32(5)
-						t44 := m.Mfn1844(t43, v0)
+						t44 := m.Mfn1871(t43, v0)
 						mem = m.Mmemory
 						v1 = t44
 						if v1 == 0 {
@@ -24785,13 +25858,13 @@ func (m *Module) Mfn1840(v0, v1 int32) {
 						if v5 != int32(1) {
 							goto l20
 						}
-						m.Mfn1137(v1)
+						m.Mfn1155(v1)
 						mem = m.Mmemory
 					l20:
 						if v9 == 0 {
 							goto l6
 						}
-						m.Mfn1845(v4, v0)
+						m.Mfn1872(v4, v0)
 						mem = m.Mmemory
 						mem[uint64(uint32(v2))+52] = byte(i32(2))
 						store32(mem, uint64(uint32(v2))+48, uint32(1000000003))
@@ -24803,7 +25876,7 @@ func (m *Module) Mfn1840(v0, v1 int32) {
 						store64(mem, uint64(uint32(v2))+61, uint64(t50))
 						t51 := int64(load64(mem, uint64(uint32(v0))))
 						store64(mem, uint64(uint32(v2))+53, uint64(t51))
-						m.Mfn787(v2 + int32(40))
+						m.Mfn799(v2 + int32(40))
 						mem = m.Mmemory
 						goto l6
 					}
@@ -24813,13 +25886,13 @@ func (m *Module) Mfn1840(v0, v1 int32) {
 					v1 = t36
 					store32(mem, uint64(uint32(v2))+20, uint32(0))
 					store64(mem, uint64(uint32(v2))+12, uint64(0x100000000))
-					store32(mem, uint64(uint32(v2))+28, uint32(572184))
+					store32(mem, uint64(uint32(v2))+28, uint32(572688))
 					store64(mem, uint64(uint32(v2))+32, uint64(0x60000020))
 					store32(mem, uint64(uint32(v2))+24, uint32(v2+int32(12)))
-					t37 := m.Mfn503(v2+int32(24), v1+int32(8), v0)
+					t37 := m.Mfn516(v2+int32(24), v1+int32(8), v0)
 					mem = m.Mmemory
 					if t37 != 0 {
-						m.Mfn146(int32(581224), int32(55), v2+int32(127), int32(572208), int32(581280))
+						m.Mfn147(int32(581736), int32(55), v2+int32(127), int32(572712), int32(581792))
 						mem = m.Mmemory
 						panic("wasm2go: unreachable")
 					}
@@ -24828,7 +25901,7 @@ func (m *Module) Mfn1840(v0, v1 int32) {
 					t39 := int64(load64(mem, uint64(uint32(v2))+12))
 					store64(mem, uint64(uint32(v2))+52, uint64(t39))
 					store32(mem, uint64(uint32(v2))+48, uint32(1000000001))
-					m.Mfn787(v2 + int32(40))
+					m.Mfn799(v2 + int32(40))
 					mem = m.Mmemory
 					t40 := int32(load32(mem, uint64(uint32(v1))))
 					t41 := v1
@@ -24847,7 +25920,7 @@ func (m *Module) Mfn1840(v0, v1 int32) {
 		m.Mfn41(v5, v6, int32(1), int32(33))
 		mem = m.Mmemory
 		store64(mem, uint64(uint32(v2))+48, uint64(i64(-0x7ffffffec46535ff)))
-		m.Mfn787(v2 + int32(40))
+		m.Mfn799(v2 + int32(40))
 		mem = m.Mmemory
 	l6:
 		t92 := int32(load32(mem, uint64(uint32(v3))))
@@ -24857,12 +25930,12 @@ func (m *Module) Mfn1840(v0, v1 int32) {
 		if v1 != int32(1) {
 			goto l21
 		}
-		m.Mfn1847(v3)
+		m.Mfn1874(v3)
 	}
 l21:
 	m.Mg0 = v2 + int32(128)
 }
-func (m *Module) Mfn1848(v0 int32) {
+func (m *Module) Mfn1875(v0 int32) {
 	var v1, v2, v3, v4 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -24907,13 +25980,13 @@ l0:
 	t11 := int32(load32(mem, uint64(uint32(v0))))
 	m.Mfn41(t10, t11, int32(4), int32(36))
 }
-func (m *Module) Mfn1849(v0, v1, v2 int32) {
+func (m *Module) Mfn1876(v0, v1, v2 int32) {
 	var v3 int32
 	var v4, v5 int64
 	t0 := m.Mg0
 	v3 = t0 - int32(32)
 	m.Mg0 = v3
-	m.Mfn524(v3+int32(20), v1, v2)
+	m.Mfn537(v3+int32(20), v1, v2)
 	mem := m.Mmemory
 	{
 		{
@@ -24927,7 +26000,7 @@ func (m *Module) Mfn1849(v0, v1, v2 int32) {
 	l0:
 		t2 := int32(load32(mem, uint64(uint32(v3))+24))
 		t3 := int32(load32(mem, uint64(uint32(v3))+28))
-		m.Mfn1850(v3, t2, t3)
+		m.Mfn1877(v3, t2, t3)
 		mem = m.Mmemory
 		{
 			{
@@ -24954,11 +26027,11 @@ func (m *Module) Mfn1849(v0, v1, v2 int32) {
 l1:
 	m.Mg0 = v3 + int32(32)
 }
-func (m *Module) Mfn1851(v0, v1, v2 int32) {
+func (m *Module) Mfn1878(v0, v1, v2 int32) {
 	var v3 int32
 	mem := m.Mmemory
 	if v1 == 0 {
-		m.Mfn132(int32(481608))
+		m.Mfn133(int32(482520))
 		panic("wasm2go: unreachable")
 	}
 	v3 = v1 + int32(8)
@@ -24967,14 +26040,14 @@ func (m *Module) Mfn1851(v0, v1, v2 int32) {
 		if t0 == int32(-2) {
 			goto l1
 		}
-		m.Mfn663(v3)
+		m.Mfn675(v3)
 		mem = m.Mmemory
 	}
 l1:
 	memory_copy(mem, uint32(v3), uint32(v2), uint32(64))
 	{
 		{
-			t1 := m.Mfn1147(v3)
+			t1 := m.Mfn1165(v3)
 			mem = m.Mmemory
 			if t1 != 0 {
 				goto l2
@@ -24983,7 +26056,7 @@ l1:
 			v2 = t2
 			store32(mem, uint64(uint32(v3)), uint32(i32(-2)))
 			if v2 == int32(-2) {
-				m.Mfn132(int32(481624))
+				m.Mfn133(int32(482536))
 				panic("wasm2go: unreachable")
 			}
 			memory_copy(mem, uint32(v0+int32(4)), uint32(v1+int32(12)), uint32(60))
@@ -25008,9 +26081,9 @@ l1:
 		}
 	}
 l4:
-	m.Mfn664(v1)
+	m.Mfn676(v1)
 }
-func (m *Module) Mfn1877(v0 int32) {
+func (m *Module) Mfn1904(v0 int32) {
 	var v1, v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v1 = t0 - int32(16)
@@ -25030,7 +26103,7 @@ func (m *Module) Mfn1877(v0 int32) {
 		mem[uint64(uint32(v2))] = byte(i32(1))
 		{
 			if v3 == int32(1) {
-				m.Mfn277(v1+int32(15), int32(154268), int32(587316), int32(587348))
+				m.Mfn278(v1+int32(15), int32(154495), int32(587828), int32(587860))
 				mem = m.Mmemory
 				panic("wasm2go: unreachable")
 			}
@@ -25092,12 +26165,12 @@ func (m *Module) Mfn1877(v0 int32) {
 		}
 	l8:
 		t17 := int32(load32(mem, uint64(uint32(v0))))
-		m.Mfn3855(t17, v3-v4, v2)
+		m.Mfn3887(t17, v3-v4, v2)
 	}
 l0:
 	m.Mg0 = v1 + int32(16)
 }
-func (m *Module) Mfn1874(v0 int32) {
+func (m *Module) Mfn1901(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
@@ -25105,7 +26178,7 @@ func (m *Module) Mfn1874(v0 int32) {
 		if t0 != int32(4) {
 			return
 		}
-		m.Mfn1877(v0 + int32(12))
+		m.Mfn1904(v0 + int32(12))
 		mem = m.Mmemory
 		t1 := int32(load32(mem, uint64(uint32(v0))+16))
 		v1 = t1
@@ -25117,10 +26190,10 @@ func (m *Module) Mfn1874(v0 int32) {
 		m.Mt0[uint(t3)].(func(int32))(t2)
 	}
 }
-func (m *Module) Mfn3867(v0, v1, v2 int32) {
+func (m *Module) Mfn3899(v0, v1, v2 int32) {
 	switch v2 & int32(255) {
 	case 1:
-		m.Mfn192(int32(586380), int32(81), int32(586420))
+		m.Mfn193(int32(586892), int32(81), int32(586932))
 		panic("wasm2go: unreachable")
 	default:
 		mem := m.Mmemory
@@ -25135,17 +26208,17 @@ func (m *Module) Mfn3867(v0, v1, v2 int32) {
 			}
 		}
 	l2:
-		m.Mfn9(int32(586628), int32(40), int32(586668))
+		m.Mfn9(int32(587140), int32(40), int32(587180))
 		mem = m.Mmemory
 		panic("wasm2go: unreachable")
 	l3:
-		t1 := int32(mem[uint64(uint32(v2))+719992])
+		t1 := int32(mem[uint64(uint32(v2))+720520])
 		store32(mem, uint64(uint32(v0))+4, uint32(t1))
-		t2 := int32(mem[uint64(uint32(v2))+720000])
+		t2 := int32(mem[uint64(uint32(v2))+720528])
 		store32(mem, uint64(uint32(v0)), uint32(t2))
 	}
 }
-func (m *Module) Mfn3865(v0, v1 int32) {
+func (m *Module) Mfn3897(v0, v1 int32) {
 	var v2, v3 int32
 	mem := m.Mmemory
 	{
@@ -25190,7 +26263,7 @@ l1:
 l4:
 	store64(mem, uint64(uint32(v1)), uint64(0))
 }
-func (m *Module) Mfn1876(v0 int32) {
+func (m *Module) Mfn1903(v0 int32) {
 	var v1, v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v1 = t0 - int32(32)
@@ -25210,20 +26283,20 @@ func (m *Module) Mfn1876(v0 int32) {
 		{
 			{
 				if v3 == int32(1) {
-					m.Mfn277(v1+int32(31), int32(154268), int32(587316), int32(587348))
+					m.Mfn278(v1+int32(31), int32(154495), int32(587828), int32(587860))
 					mem = m.Mmemory
 					panic("wasm2go: unreachable")
 				}
 				t4 := int32(load32(mem, uint64(uint32(v2))))
 				v3 = t4
-				m.Mfn3867(v1+int32(16), v0+int32(24), int32(0))
+				m.Mfn3899(v1+int32(16), v0+int32(24), int32(0))
 				mem = m.Mmemory
 				t5 := int32(load32(mem, uint64(uint32(v1))+20))
 				v4 = t5
 				t6 := int32(load32(mem, uint64(uint32(v1))+16))
 				v5 = t6
 				v6 = v2 + int32(8)
-				m.Mfn3865(v6, v0+int32(8))
+				m.Mfn3897(v6, v0+int32(8))
 				mem = m.Mmemory
 				{
 					t7 := int32(load32(mem, uint64(uint32(v2))+8))
@@ -25233,7 +26306,7 @@ func (m *Module) Mfn1876(v0 int32) {
 					}
 					t8 := int32(load32(mem, uint64(uint32(v2))+12))
 					if t8 != 0 {
-						m.Mfn9(int32(586524), int32(37), int32(586564))
+						m.Mfn9(int32(587036), int32(37), int32(587076))
 						mem = m.Mmemory
 						panic("wasm2go: unreachable")
 					}
@@ -25257,7 +26330,7 @@ func (m *Module) Mfn1876(v0 int32) {
 			if v5 != 0 {
 				goto l6
 			}
-			m.Mfn3866(v1+int32(8), v6, v2, v3, v4)
+			m.Mfn3898(v1+int32(8), v6, v2, v3, v4)
 			mem = m.Mmemory
 			t10 := int32(load32(mem, uint64(uint32(v1))+8))
 			v0 = t10
@@ -25278,7 +26351,7 @@ func (m *Module) Mfn1876(v0 int32) {
 l0:
 	m.Mg0 = v1 + int32(32)
 }
-func (m *Module) Mfn1882(v0 int32) {
+func (m *Module) Mfn1909(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
@@ -25286,7 +26359,7 @@ func (m *Module) Mfn1882(v0 int32) {
 		if t0 != int32(3) {
 			return
 		}
-		m.Mfn1876(v0 + int32(8))
+		m.Mfn1903(v0 + int32(8))
 		mem = m.Mmemory
 		t1 := int32(load32(mem, uint64(uint32(v0))+24))
 		v1 = t1
@@ -25298,33 +26371,33 @@ func (m *Module) Mfn1882(v0 int32) {
 		m.Mt0[uint(t3)].(func(int32))(t2)
 	}
 }
-func (m *Module) Mfn1881(v0 int32) {
+func (m *Module) Mfn1908(v0 int32) {
 	t0 := int32(m.Mmemory[uint64(uint32(v0))+12])
 	switch t0 {
 	case 0:
-		m.Mfn661(v0)
+		m.Mfn673(v0)
 		return
 	case 3:
 		t1 := int32(load32(m.Mmemory, uint64(uint32(v0))+8))
-		m.Mfn662(t1)
+		m.Mfn674(t1)
 		fallthrough
 	default:
 	}
 }
-func (m *Module) Mfn1880(v0 int32) {
+func (m *Module) Mfn1907(v0 int32) {
 	{
 		t0 := int32(m.Mmemory[uint64(uint32(v0))+48])
 		switch t0 {
 		default:
 			return
 		case 0:
-			m.Mfn1144(v0)
+			m.Mfn1162(v0)
 			return
 		case 3:
-			m.Mfn1882(v0 + int32(96))
+			m.Mfn1909(v0 + int32(96))
 			goto l4
 		case 4:
-			m.Mfn1881(v0 + int32(52))
+			m.Mfn1908(v0 + int32(52))
 		}
 	}
 l4:
@@ -25333,12 +26406,12 @@ l4:
 		if t1 == 0 {
 			goto l5
 		}
-		m.Mfn1144(v0 + int32(52))
+		m.Mfn1162(v0 + int32(52))
 	}
 l5:
 	m.Mmemory[uint64(uint32(v0))+49] = byte(i32(0))
 }
-func (m *Module) Mfn1883(v0 int32) {
+func (m *Module) Mfn1910(v0 int32) {
 	var v1, v2, v3 int32
 	t0 := int32(load32(m.Mmemory, uint64(uint32(v0))+12))
 	v1 = t0
@@ -25352,7 +26425,7 @@ func (m *Module) Mfn1883(v0 int32) {
 	}
 	v2 = v2 + int32(4)
 l1:
-	m.Mfn661(v2)
+	m.Mfn673(v2)
 	v2 = v2 + int32(12)
 	v3 = v3 + int32(-1)
 	if v3 != 0 {
@@ -25363,35 +26436,35 @@ l0:
 	t5 := int32(load32(m.Mmemory, uint64(uint32(v0))))
 	m.Mfn41(t4, t5, int32(4), int32(12))
 }
-func (m *Module) Mfn1879(v0 int32) {
+func (m *Module) Mfn1906(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
 		t0 := int32(mem[uint64(uint32(v0))+61])
 		switch t0 + int32(-3) {
 		case 0:
-			m.Mfn1882(v0 + int32(64))
+			m.Mfn1909(v0 + int32(64))
 			mem = m.Mmemory
 			fallthrough
 		default:
 			return
 		case 1:
-			m.Mfn1881(v0 + int32(128))
+			m.Mfn1908(v0 + int32(128))
 			mem = m.Mmemory
 			t1 := int32(load32(mem, uint64(uint32(v0))+80))
 			t2 := int32(load32(mem, uint64(uint32(v0))+72))
-			m.Mfn134(t1, t2, int32(4), int32(4))
+			m.Mfn135(t1, t2, int32(4), int32(4))
 			mem = m.Mmemory
 			v1 = int32(88)
 			goto l4
 		case 2:
-			m.Mfn1881(v0 + int32(96))
+			m.Mfn1908(v0 + int32(96))
 			mem = m.Mmemory
 			v1 = int32(80)
 		}
 	}
 l4:
-	m.Mfn1883(v0 + v1)
+	m.Mfn1910(v0 + v1)
 	mem = m.Mmemory
 	{
 		t3 := int32(mem[uint64(uint32(v0))+60])
@@ -25400,7 +26473,7 @@ l4:
 		}
 		t4 := int32(load32(mem, uint64(uint32(v0))+44))
 		t5 := int32(load32(mem, uint64(uint32(v0+int32(48)))))
-		m.Mfn134(t4, t5, int32(4), int32(4))
+		m.Mfn135(t4, t5, int32(4), int32(4))
 		mem = m.Mmemory
 	}
 l5:
@@ -25409,7 +26482,7 @@ l5:
 	t7 := int32(load32(mem, uint64(uint32(v0+int32(24)))))
 	m.Mfn41(t6, t7, int32(4), int32(8))
 }
-func (m *Module) Mfn1878(v0 int32) {
+func (m *Module) Mfn1905(v0 int32) {
 	mem := m.Mmemory
 	{
 		t0 := int32(mem[uint64(uint32(v0))+39])
@@ -25417,11 +26490,11 @@ func (m *Module) Mfn1878(v0 int32) {
 		default:
 			return
 		case 0:
-			m.Mfn1879(v0 + int32(40))
+			m.Mfn1906(v0 + int32(40))
 			mem = m.Mmemory
 			goto l3
 		case 1:
-			m.Mfn1880(v0 + int32(40))
+			m.Mfn1907(v0 + int32(40))
 			mem = m.Mmemory
 		}
 	}
@@ -25439,34 +26512,34 @@ l3:
 l4:
 	mem[uint64(uint32(v0))+38] = byte(i32(0))
 }
-func (m *Module) Mfn1875(v0 int32) {
+func (m *Module) Mfn1902(v0 int32) {
 	{
 		t0 := int32(m.Mmemory[uint64(uint32(v0))+38])
 		switch t0 + int32(-3) {
 		case 3:
-			m.Mfn1880(v0 + int32(40))
+			m.Mfn1907(v0 + int32(40))
 			goto l6
 		case 4:
 			goto l4
 		default:
 			return
 		case 0:
-			m.Mfn1878(v0 + int32(56))
+			m.Mfn1905(v0 + int32(56))
 			return
 		case 1:
-			m.Mfn1879(v0 + int32(40))
+			m.Mfn1906(v0 + int32(40))
 			return
 		case 2:
 			t1 := int32(m.Mmemory[uint64(uint32(v0))+216])
 			if t1 != int32(3) {
 				return
 			}
-			m.Mfn1880(v0 + int32(48))
+			m.Mfn1907(v0 + int32(48))
 		}
 	}
 	return
 l4:
-	m.Mfn1881(v0 + int32(44))
+	m.Mfn1908(v0 + int32(44))
 l6:
 	{
 		t2 := int32(load32(m.Mmemory, uint64(uint32(v0))))
@@ -25477,7 +26550,7 @@ l6:
 		if t3 == 0 {
 			goto l7
 		}
-		m.Mfn661(v0)
+		m.Mfn673(v0)
 	}
 l7:
 	m.Mmemory[uint64(uint32(v0))+37] = byte(i32(0))
@@ -25485,7 +26558,7 @@ l7:
 	t5 := int32(load32(m.Mmemory, uint64(uint32(v0+int32(20)))))
 	m.Mfn41(t4, t5, int32(1), int32(1))
 }
-func (m *Module) Mfn1870(v0 int32) {
+func (m *Module) Mfn1897(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
@@ -25507,14 +26580,14 @@ func (m *Module) Mfn1870(v0 int32) {
 				if t3 != int32(3) {
 					goto l3
 				}
-				m.Mfn1874(v0 + int32(40))
+				m.Mfn1901(v0 + int32(40))
 				mem = m.Mmemory
 				goto l3
 			case 1:
-				m.Mfn1875(v0 + int32(32))
+				m.Mfn1902(v0 + int32(32))
 				mem = m.Mmemory
 				t4 := int32(load32(mem, uint64(uint32(v0))+20))
-				m.Mfn1000(t4, int32(1))
+				m.Mfn1011(t4, int32(1))
 				mem = m.Mmemory
 			}
 		}
@@ -25529,10 +26602,10 @@ func (m *Module) Mfn1870(v0 int32) {
 			return
 		}
 		t8 := int32(load32(mem, uint64(uint32(v0))+16))
-		m.Mfn1137(t8)
+		m.Mfn1155(t8)
 	}
 }
-func (m *Module) Mfn1873(v0 int32) {
+func (m *Module) Mfn1900(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
@@ -25540,7 +26613,7 @@ func (m *Module) Mfn1873(v0 int32) {
 		if t0 != int32(3) {
 			return
 		}
-		m.Mfn1876(v0 + int32(8))
+		m.Mfn1903(v0 + int32(8))
 		mem = m.Mmemory
 		t1 := int32(load32(mem, uint64(uint32(v0))+24))
 		v1 = t1
@@ -25552,7 +26625,7 @@ func (m *Module) Mfn1873(v0 int32) {
 		m.Mt0[uint(t3)].(func(int32))(t2)
 	}
 }
-func (m *Module) Mfn1865(v0 int32) {
+func (m *Module) Mfn1892(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
@@ -25564,7 +26637,7 @@ func (m *Module) Mfn1865(v0 int32) {
 					return
 				case 0:
 					t1 := int32(load32(mem, uint64(uint32(v0))+56))
-					m.Mfn1872(t1)
+					m.Mfn1899(t1)
 					mem = m.Mmemory
 					t2 := int32(load32(mem, uint64(uint32(v0))+76))
 					v1 = t2
@@ -25578,20 +26651,20 @@ func (m *Module) Mfn1865(v0 int32) {
 					v0 = v0 + int32(76)
 					goto l5
 				case 5:
-					m.Mfn713(v0 + int32(88))
+					m.Mfn725(v0 + int32(88))
 					mem = m.Mmemory
 					goto l6
 				case 3:
-					m.Mfn1870(v0 + int32(88))
+					m.Mfn1897(v0 + int32(88))
 					mem = m.Mmemory
 					goto l7
 				case 4:
-					m.Mfn1873(v0 + int32(88))
+					m.Mfn1900(v0 + int32(88))
 					mem = m.Mmemory
 				}
 			}
 		l6:
-			m.Mfn307(v0 + int32(72))
+			m.Mfn309(v0 + int32(72))
 			mem = m.Mmemory
 		l7:
 			t5 := int32(load32(mem, uint64(uint32(v0))+68))
@@ -25605,13 +26678,13 @@ func (m *Module) Mfn1865(v0 int32) {
 					goto l8
 				}
 				t8 := int32(load32(mem, uint64(uint32(v0))+68))
-				m.Mfn1138(t8)
+				m.Mfn1156(t8)
 				mem = m.Mmemory
 			}
 		l8:
 			mem[uint64(uint32(v0))+80] = byte(i32(0))
 			t9 := int32(load32(mem, uint64(uint32(v0))+48))
-			m.Mfn1872(t9)
+			m.Mfn1899(t9)
 			mem = m.Mmemory
 			t10 := int32(load32(mem, uint64(uint32(v0))+76))
 			v1 = t10
@@ -25626,34 +26699,34 @@ func (m *Module) Mfn1865(v0 int32) {
 		}
 	l5:
 		t13 := int32(load32(mem, uint64(uint32(v0))))
-		m.Mfn1847(t13)
+		m.Mfn1874(t13)
 	}
 }
-func (m *Module) Mfn1866(v0 int32) {
+func (m *Module) Mfn1893(v0 int32) {
 	t0 := int32(m.Mmemory[uint64(uint32(v0))+760])
 	switch t0 {
 	case 3:
 		v0 = v0 + int32(376)
 		fallthrough
 	case 0:
-		m.Mfn1865(v0)
+		m.Mfn1892(v0)
 		fallthrough
 	default:
 	}
 }
-func (m *Module) Mfn1864(v0 int32) {
+func (m *Module) Mfn1891(v0 int32) {
 	t0 := int32(m.Mmemory[uint64(uint32(v0))+1144])
 	switch t0 {
 	case 0:
-		m.Mfn1865(v0)
+		m.Mfn1892(v0)
 		return
 	case 3:
-		m.Mfn1866(v0 + int32(376))
+		m.Mfn1893(v0 + int32(376))
 		fallthrough
 	default:
 	}
 }
-func (m *Module) Mfn3856(v0, v1 int32) {
+func (m *Module) Mfn3888(v0, v1 int32) {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -25661,10 +26734,10 @@ func (m *Module) Mfn3856(v0, v1 int32) {
 	mem := m.Mmemory
 	store32(mem, uint64(uint32(v2))+12, uint32(v1))
 	store32(mem, uint64(uint32(v2))+8, uint32(v0))
-	m.Mfn508(int32(1), v2+int32(8), int32(586348), v2+int32(12), int32(586348), int32(0), v2, int32(586508))
+	m.Mfn521(int32(1), v2+int32(8), int32(586860), v2+int32(12), int32(586860), int32(0), v2, int32(587020))
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn1890(v0, v1 int32) int32 {
+func (m *Module) Mfn1917(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -25730,7 +26803,7 @@ l1:
 						v10 = int32(1)
 						mem[uint64(uint32(v4))] = byte(i32(1))
 						if v6 == int32(1) {
-							m.Mfn277(v2+int32(11), int32(154268), int32(587316), int32(587348))
+							m.Mfn278(v2+int32(11), int32(154495), int32(587828), int32(587860))
 							mem = m.Mmemory
 							panic("wasm2go: unreachable")
 						}
@@ -25753,7 +26826,7 @@ l1:
 				mem[uint64(uint32(t13))+10] = byte(v3)
 				mem[uint64(uint32(v4))] = byte(i32(1))
 				if v3 == int32(1) {
-					m.Mfn277(v2+int32(10), int32(154268), int32(587316), int32(587348))
+					m.Mfn278(v2+int32(10), int32(154495), int32(587828), int32(587860))
 					mem = m.Mmemory
 					panic("wasm2go: unreachable")
 				}
@@ -25856,7 +26929,7 @@ l1:
 						goto l23
 					}
 				}
-				m.Mfn3855(v4, v3-v11, v5)
+				m.Mfn3887(v4, v3-v11, v5)
 				mem = m.Mmemory
 				v3 = int32(0)
 				if v10 != 0 {
@@ -25889,7 +26962,7 @@ l1:
 				t43 := v7
 				v4 = t42
 				if t43 == v4 {
-					m.Mfn3856(v12, v2+int32(12))
+					m.Mfn3888(v12, v2+int32(12))
 					mem = m.Mmemory
 					panic("wasm2go: unreachable")
 				}
@@ -25949,7 +27022,7 @@ l1:
 		goto l2
 	l19:
 		{
-			t48 := m.Mfn974(v1)
+			t48 := m.Mfn985(v1)
 			mem = m.Mmemory
 			if t48&int32(1) == 0 {
 				goto l30
@@ -25965,7 +27038,7 @@ l2:
 	m.Mg0 = v2 + int32(16)
 	return v3
 }
-func (m *Module) Mfn1884(v0, v1 int32) int32 {
+func (m *Module) Mfn1911(v0, v1 int32) int32 {
 	var v2, v3, v4, v5 int32
 	mem := m.Mmemory
 	{
@@ -25976,7 +27049,7 @@ func (m *Module) Mfn1884(v0, v1 int32) int32 {
 						t0 := int32(mem[uint64(uint32(v0))+64])
 						switch t0 {
 						case 1:
-							m.Mfn566(int32(300436))
+							m.Mfn579(int32(300692))
 							mem = m.Mmemory
 							panic("wasm2go: unreachable")
 						case 2:
@@ -25985,7 +27058,7 @@ func (m *Module) Mfn1884(v0, v1 int32) int32 {
 							t1 := int32(mem[uint64(uint32(v0))+60])
 							switch t1 {
 							case 1:
-								m.Mfn566(int32(308872))
+								m.Mfn579(int32(0x4b888))
 								mem = m.Mmemory
 								panic("wasm2go: unreachable")
 							case 2:
@@ -26016,7 +27089,7 @@ func (m *Module) Mfn1884(v0, v1 int32) int32 {
 						t5 := int32(mem[uint64(uint32(v0))+56])
 						switch t5 {
 						case 1:
-							m.Mfn566(int32(297088))
+							m.Mfn579(int32(297344))
 							mem = m.Mmemory
 							panic("wasm2go: unreachable")
 						case 2:
@@ -26027,7 +27100,7 @@ func (m *Module) Mfn1884(v0, v1 int32) int32 {
 							t7 := int32(mem[uint64(uint32(v0))+20])
 							switch t7 {
 							case 1:
-								m.Mfn566(int32(308888))
+								m.Mfn579(int32(309400))
 								panic("wasm2go: unreachable")
 							case 2:
 								goto l2
@@ -26061,7 +27134,7 @@ func (m *Module) Mfn1884(v0, v1 int32) int32 {
 			l15:
 				t9 := int32(mem[uint64(uint32(v0))+24])
 				if t9 == int32(1) {
-					m.Mfn566(int32(312168))
+					m.Mfn579(int32(312680))
 					panic("wasm2go: unreachable")
 				}
 				t10 := int32(load32(mem, uint64(uint32(v0))+16))
@@ -26075,7 +27148,7 @@ func (m *Module) Mfn1884(v0, v1 int32) int32 {
 			store32(mem, uint64(uint32(v0))+24, uint32(v2))
 		l16:
 			v2 = v0 + int32(24)
-			t11 := m.Mfn1890(v2, v1)
+			t11 := m.Mfn1917(v2, v1)
 			mem = m.Mmemory
 			v1 = t11 & int32(255)
 			if v1 == int32(2) {
@@ -26084,7 +27157,7 @@ func (m *Module) Mfn1884(v0, v1 int32) int32 {
 				v2 = int32(3)
 				goto l22
 			}
-			m.Mfn1877(v2)
+			m.Mfn1904(v2)
 			mem = m.Mmemory
 			{
 				t12 := int32(load32(mem, uint64(uint32(v0))+28))
@@ -26102,13 +27175,13 @@ func (m *Module) Mfn1884(v0, v1 int32) int32 {
 			if v1&int32(1) == 0 {
 				goto l21
 			}
-			m.Mfn9(int32(586628), int32(40), int32(297104))
+			m.Mfn9(int32(587140), int32(40), int32(297360))
 			mem = m.Mmemory
 			panic("wasm2go: unreachable")
 		}
 	l21:
 		mem[uint64(uint32(v4))] = byte(i32(1))
-		m.Mfn1874(v5)
+		m.Mfn1901(v5)
 		mem = m.Mmemory
 		t15 := int32(load32(mem, uint64(uint32(v3))))
 		v1 = t15
@@ -26119,7 +27192,7 @@ l22:
 	mem[uint64(uint32(v0))+56] = byte(v2)
 	return v1
 }
-func (m *Module) Mfn3863(v0, v1 int32) {
+func (m *Module) Mfn3895(v0, v1 int32) {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -26127,10 +27200,10 @@ func (m *Module) Mfn3863(v0, v1 int32) {
 	mem := m.Mmemory
 	store32(mem, uint64(uint32(v2))+12, uint32(v1))
 	store32(mem, uint64(uint32(v2))+8, uint32(v0))
-	m.Mfn508(int32(1), v2+int32(8), int32(586364), v2+int32(12), int32(586364), int32(0), v2, int32(586508))
+	m.Mfn521(int32(1), v2+int32(8), int32(586876), v2+int32(12), int32(586876), int32(0), v2, int32(587020))
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn1888(v0, v1 int32) int32 {
+func (m *Module) Mfn1915(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(48)
@@ -26207,7 +27280,7 @@ l29:
 				mem[uint64(uint32(v3))+4] = byte(i32(1))
 				mem[uint64(uint32(v2))+44] = byte(v8)
 				if v8 == int32(1) {
-					m.Mfn277(v2+int32(44), int32(154268), int32(587316), int32(587348))
+					m.Mfn278(v2+int32(44), int32(154495), int32(587828), int32(587860))
 					mem = m.Mmemory
 					panic("wasm2go: unreachable")
 				}
@@ -26224,7 +27297,7 @@ l29:
 							case 2:
 								goto l10
 							case 3:
-								m.Mfn9(int32(586628), int32(40), int32(586780))
+								m.Mfn9(int32(587140), int32(40), int32(587292))
 								mem = m.Mmemory
 								panic("wasm2go: unreachable")
 							default:
@@ -26245,7 +27318,7 @@ l29:
 									if v9 == int32(2) {
 										goto l15
 									}
-									m.Mfn523(v2+int32(44), int32(586744), int32(586748))
+									m.Mfn536(v2+int32(44), int32(587256), int32(587260))
 									mem = m.Mmemory
 									panic("wasm2go: unreachable")
 								}
@@ -26271,7 +27344,7 @@ l29:
 						t32 := v5
 						v8 = t31
 						if t32 == v8 {
-							m.Mfn3863(v4, v2+int32(44))
+							m.Mfn3895(v4, v2+int32(44))
 							mem = m.Mmemory
 							panic("wasm2go: unreachable")
 						}
@@ -26329,11 +27402,11 @@ l29:
 						goto l15
 					}
 				}
-				m.Mfn523(v2+int32(44), int32(586440), int32(586764))
+				m.Mfn536(v2+int32(44), int32(586952), int32(587276))
 				mem = m.Mmemory
 				panic("wasm2go: unreachable")
 			case 1:
-				m.Mfn3867(v2+int32(32), v6, int32(2))
+				m.Mfn3899(v2+int32(32), v6, int32(2))
 				mem = m.Mmemory
 				t42 := int32(load32(mem, uint64(uint32(v2))+32))
 				if t42 == int32(2) {
@@ -26342,11 +27415,11 @@ l29:
 					mem[uint64(uint32(v3))+4] = byte(i32(1))
 					mem[uint64(uint32(v2))+44] = byte(v8)
 					if v8 == int32(1) {
-						m.Mfn277(v2+int32(44), int32(154268), int32(587316), int32(587348))
+						m.Mfn278(v2+int32(44), int32(154495), int32(587828), int32(587860))
 						mem = m.Mmemory
 						panic("wasm2go: unreachable")
 					}
-					m.Mfn3867(v2+int32(24), v6, int32(0))
+					m.Mfn3899(v2+int32(24), v6, int32(0))
 					mem = m.Mmemory
 					{
 						{
@@ -26380,7 +27453,7 @@ l29:
 								store32(mem, uint64(uint32(v5))+8, uint32(0))
 								t60 := int32(load32(mem, uint64(uint32(v5))+12))
 								v9 = t60
-								m.Mfn3865(v4, v5)
+								m.Mfn3897(v4, v5)
 								mem = m.Mmemory
 								mem[uint64(uint32(v0))] = byte(i32(2))
 								mem[uint64(uint32(v3))+4] = byte(i32(0))
@@ -26485,7 +27558,7 @@ l3:
 	mem[uint64(uint32(v0))] = byte(i32(2))
 	goto l29
 }
-func (m *Module) Mfn1898(v0, v1, v2 int32) {
+func (m *Module) Mfn1925(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(16)
@@ -26506,7 +27579,7 @@ func (m *Module) Mfn1898(v0, v1, v2 int32) {
 			mem[uint64(uint32(v4))+32] = byte(i32(1))
 			mem[uint64(uint32(v3))] = byte(v5)
 			if v5 == int32(1) {
-				m.Mfn277(v3, int32(154268), int32(587316), int32(587348))
+				m.Mfn278(v3, int32(154495), int32(587828), int32(587860))
 				mem = m.Mmemory
 				panic("wasm2go: unreachable")
 			}
@@ -26514,12 +27587,12 @@ func (m *Module) Mfn1898(v0, v1, v2 int32) {
 			store64(mem, uint64(uint32(v1)), uint64(t5))
 			mem[uint64(uint32(v4))+32] = byte(i32(0))
 			t6 := int32(load32(mem, uint64(uint32(v1))+44))
-			m.Mfn1854(t6 + int32(304))
+			m.Mfn1881(t6 + int32(304))
 			mem = m.Mmemory
 			v4 = int32(0)
 			goto l18
 		case 1:
-			m.Mfn566(int32(302780))
+			m.Mfn579(int32(303036))
 			mem = m.Mmemory
 			panic("wasm2go: unreachable")
 		case 3:
@@ -26553,7 +27626,7 @@ l18:
 				store32(mem, uint64(uint32(v3))+8, uint32(v1+int32(12)))
 				store32(mem, uint64(uint32(v3))+4, uint32(v1+int32(36)))
 				store32(mem, uint64(uint32(v3)), uint32(v6))
-				_ = m.Mfn1888(v3, int32(0))
+				_ = m.Mfn1915(v3, int32(0))
 				mem = m.Mmemory
 				t13 := int32(load32(mem, uint64(uint32(v1))+44))
 				v6 = t13
@@ -26562,7 +27635,7 @@ l18:
 				mem[uint64(uint32(v6))+32] = byte(i32(1))
 				mem[uint64(uint32(v3))] = byte(v4)
 				if v4 == int32(1) {
-					m.Mfn277(v3, int32(154268), int32(587316), int32(587348))
+					m.Mfn278(v3, int32(154495), int32(587828), int32(587860))
 					mem = m.Mmemory
 					panic("wasm2go: unreachable")
 				}
@@ -26579,10 +27652,10 @@ l18:
 				t16 := int32(load32(mem, uint64(uint32(v6))))
 				store32(mem, uint64(uint32(v3)), uint32(t16))
 				{
-					t17 := m.Mfn1888(v3, v2)
+					t17 := m.Mfn1915(v3, v2)
 					mem = m.Mmemory
 					if t17 == 0 {
-						m.Mfn1876(v1 + int32(8))
+						m.Mfn1903(v1 + int32(8))
 						mem = m.Mmemory
 						t18 := int32(load32(mem, uint64(uint32(v1))+24))
 						v4 = t18
@@ -26621,13 +27694,13 @@ l18:
 				goto l15
 			}
 			v4 = int32(2)
-			t25 := m.Mfn645(v7)
+			t25 := m.Mfn658(v7)
 			mem = m.Mmemory
 			v2 = t25
 		}
 	l10:
 		mem[uint64(uint32(v6))+32] = byte(i32(0))
-		m.Mfn1876(v5)
+		m.Mfn1903(v5)
 		mem = m.Mmemory
 		{
 			t26 := int32(load32(mem, uint64(uint32(v1))+24))
@@ -26660,7 +27733,7 @@ l12:
 	store32(mem, uint64(uint32(v0))+4, uint32(v2))
 	m.Mg0 = v3 + int32(16)
 }
-func (m *Module) Mfn1896(v0, v1, v2 int32) {
+func (m *Module) Mfn1923(v0, v1, v2 int32) {
 	var v3, v4 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(16)
@@ -26671,7 +27744,7 @@ func (m *Module) Mfn1896(v0, v1, v2 int32) {
 	mem[uint64(uint32(v1))+32] = byte(i32(1))
 	mem[uint64(uint32(v3))+15] = byte(v4)
 	if v4 == int32(1) {
-		m.Mfn277(v3+int32(15), int32(154268), int32(587316), int32(587348))
+		m.Mfn278(v3+int32(15), int32(154495), int32(587828), int32(587860))
 		panic("wasm2go: unreachable")
 	}
 	{
@@ -26689,13 +27762,13 @@ func (m *Module) Mfn1896(v0, v1, v2 int32) {
 						if v4 == 0 {
 							goto l4
 						}
-						t8 := m.Mfn645(v4)
+						t8 := m.Mfn658(v4)
 						mem = m.Mmemory
 						v4 = t8
 						goto l5
 					}
 				l4:
-					t9 := m.Mfn156(int32(5), int32(302648), int32(36), int32(292844), int32(61))
+					t9 := m.Mfn157(int32(5), int32(302904), int32(36), int32(293100), int32(61))
 					mem = m.Mmemory
 					v4 = t9
 				}
@@ -26704,17 +27777,17 @@ func (m *Module) Mfn1896(v0, v1, v2 int32) {
 				store32(mem, uint64(uint32(v0)), uint32(2))
 				goto l6
 			}
-			m.Mfn1852(v3)
+			m.Mfn1879(v3)
 			mem = m.Mmemory
 			t4 := int32(load32(mem, uint64(uint32(v3))+4))
 			v4 = t4
 			t5 := int32(load32(mem, uint64(uint32(v3))))
-			t6 := m.Mfn706()
+			t6 := m.Mfn718()
 			mem = m.Mmemory
-			m.Mfn1853(v1+int32(128), v2, t5, t6)
+			m.Mfn1880(v1+int32(128), v2, t5, t6)
 			mem = m.Mmemory
 			mem[uint64(uint32(v1))+32] = byte(i32(0))
-			m.Mfn1854(v1 + int32(304))
+			m.Mfn1881(v1 + int32(304))
 			mem = m.Mmemory
 			store32(mem, uint64(uint32(v0))+4, uint32(v4))
 			store32(mem, uint64(uint32(v0)), uint32(i32(-1)))
@@ -26725,12 +27798,12 @@ l1:
 	store32(mem, uint64(uint32(v0)), uint32(3))
 l6:
 	mem[uint64(uint32(v1))+32] = byte(i32(0))
-	m.Mfn1144(v2)
+	m.Mfn1162(v2)
 	goto l3
 l3:
 	m.Mg0 = v3 + int32(16)
 }
-func (m *Module) Mfn1897(v0, v1, v2 int32) {
+func (m *Module) Mfn1924(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(16)
@@ -26741,14 +27814,14 @@ func (m *Module) Mfn1897(v0, v1, v2 int32) {
 			t1 := int32(load32(mem, uint64(uint32(v1))))
 			v4 = t1
 			if v4 == 0 {
-				m.Mfn192(int32(571028), int32(43), int32(571052))
+				m.Mfn193(int32(571532), int32(43), int32(571556))
 				mem = m.Mmemory
 				panic("wasm2go: unreachable")
 			}
 			{
 				{
 					{
-						t2 := m.Mfn974(v2)
+						t2 := m.Mfn985(v2)
 						mem = m.Mmemory
 						v5 = t2
 						if v5&int32(255) != int32(2) {
@@ -26873,7 +27946,7 @@ func (m *Module) Mfn1897(v0, v1, v2 int32) {
 				goto l13
 			}
 			t25 := int32(load32(mem, uint64(uint32(v1))))
-			m.Mfn664(t25)
+			m.Mfn676(t25)
 			mem = m.Mmemory
 		}
 	l13:
@@ -26885,12 +27958,12 @@ l9:
 	if v6 == 0 {
 		goto l12
 	}
-	mem[uint64(uint32(i32(0)))+787573] = byte(v7)
-	mem[uint64(uint32(i32(0)))+787572] = byte(i32(1))
+	mem[uint64(uint32(i32(0)))+788069] = byte(v7)
+	mem[uint64(uint32(i32(0)))+788068] = byte(i32(1))
 l12:
 	m.Mg0 = v3 + int32(16)
 }
-func (m *Module) Mfn1899(v0, v1, v2 int32) {
+func (m *Module) Mfn1926(v0, v1, v2 int32) {
 	var v3, v4 int32
 	mem := m.Mmemory
 	{
@@ -26907,7 +27980,7 @@ func (m *Module) Mfn1899(v0, v1, v2 int32) {
 		if uint32(t3) <= uint32(t1-v3) {
 			goto l0
 		}
-		m.Mfn367(v0, v3, v4, int32(4), int32(4))
+		m.Mfn379(v0, v3, v4, int32(4), int32(4))
 		mem = m.Mmemory
 		t4 := int32(load32(mem, uint64(uint32(v0))+8))
 		v3 = t4
@@ -26935,7 +28008,7 @@ l0:
 l1:
 	store32(mem, uint64(uint32(v0))+8, uint32(v3))
 }
-func (m *Module) Mfn1891(v0, v1, v2 int32) {
+func (m *Module) Mfn1918(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14, v15, v16, v17, v18, v19, v20, v21, v22, v23, v24, v25, v26, v27, v28 int32
 	var v29 int64
 	t0 := m.Mg0
@@ -26956,7 +28029,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 						t10 := int32(mem[uint64(uint32(v1))+140])
 						switch t10 {
 						case 1:
-							m.Mfn566(int32(301916))
+							m.Mfn579(int32(302172))
 							mem = m.Mmemory
 							panic("wasm2go: unreachable")
 						case 2:
@@ -26979,7 +28052,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 					t13 := int32(mem[uint64(uint32(v1))+108])
 					switch t13 {
 					case 1:
-						m.Mfn566(int32(301916))
+						m.Mfn579(int32(302172))
 						mem = m.Mmemory
 						panic("wasm2go: unreachable")
 					case 2:
@@ -27009,14 +28082,14 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 				case 3:
 					t5 := v3
 					v5 = v1 + int32(64)
-					m.Mfn1898(t5, v5, v2)
+					m.Mfn1925(t5, v5, v2)
 					mem = m.Mmemory
 					t6 := int32(load32(mem, uint64(uint32(v3))))
 					v4 = t6
 					if v4 != int32(-2) {
 						t7 := int32(load32(mem, uint64(uint32(v3))+4))
 						v6 = t7
-						m.Mfn1882(v5)
+						m.Mfn1909(v5)
 						mem = m.Mmemory
 						v5 = int32(-1)
 						if v4 != int32(-1) {
@@ -27058,7 +28131,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 					v4 = int32(3)
 					goto l7
 				case 1:
-					m.Mfn566(int32(302716))
+					m.Mfn579(int32(302972))
 					mem = m.Mmemory
 					panic("wasm2go: unreachable")
 				}
@@ -27128,7 +28201,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 					goto l25
 				}
 				if uint32(v23) > uint32(v17) {
-					m.Mfn16(v19, v23, v17, int32(478160))
+					m.Mfn16(v19, v23, v17, int32(478804))
 					mem = m.Mmemory
 					panic("wasm2go: unreachable")
 				}
@@ -27177,7 +28250,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 					}
 					t24 := int32(load32(mem, uint64(uint32(v8+int32(4)))))
 					t25 := int32(load32(mem, uint64(uint32(v8+int32(8)))))
-					m.Mfn275(v3+int32(232), t24, t25)
+					m.Mfn276(v3+int32(232), t24, t25)
 					mem = m.Mmemory
 					v14 = v9 + v5
 					t26 := int32(load32(mem, uint64(uint32(v3))+240))
@@ -27197,7 +28270,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 					if v18 != t28 {
 						goto l34
 					}
-					m.Mfn410(v3 + int32(64))
+					m.Mfn422(v3 + int32(64))
 					mem = m.Mmemory
 					t29 := int32(load32(mem, uint64(uint32(v3))+68))
 					v22 = t29
@@ -27272,7 +28345,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 					}
 					t33 := int32(load32(mem, uint64(uint32(v8+int32(4)))))
 					t34 := int32(load32(mem, uint64(uint32(v8+int32(8)))))
-					m.Mfn275(v3+int32(232), t33, t34)
+					m.Mfn276(v3+int32(232), t33, t34)
 					mem = m.Mmemory
 					v14 = v23 + v5
 					t35 := int32(load32(mem, uint64(uint32(v3))+240))
@@ -27292,7 +28365,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 					if v18 != t37 {
 						goto l43
 					}
-					m.Mfn410(v3 + int32(64))
+					m.Mfn422(v3 + int32(64))
 					mem = m.Mmemory
 				}
 			l43:
@@ -27326,7 +28399,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 				t41 := int32(load32(mem, uint64(uint32(v5))))
 				v7 = t41
 				memory_copy(mem, uint32(v3+int32(232)), uint32(v5+int32(4)), uint32(40))
-				m.Mfn1896(v9, v15, v3+int32(232))
+				m.Mfn1923(v9, v15, v3+int32(232))
 				mem = m.Mmemory
 				store32(mem, uint64(uint32(v3))+64, uint32(v7))
 				t42 := int32(load32(mem, uint64(uint32(v3))+72))
@@ -27347,7 +28420,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 			}
 			v5 = v5 + int32(4)
 		l47:
-			m.Mfn1144(v5)
+			m.Mfn1162(v5)
 			mem = m.Mmemory
 			v5 = v5 + int32(44)
 			v7 = v7 + int32(-1)
@@ -27367,13 +28440,13 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 					goto l48
 				}
 				if uint32(v23) > uint32(11) {
-					t46 := m.Mfn477(v28, v23, int32(4), v7)
+					t46 := m.Mfn490(v28, v23, int32(4), v7)
 					mem = m.Mmemory
 					v5 = t46
 					if v5 != 0 {
 						goto l48
 					}
-					m.Mfn154(int32(4), v7)
+					m.Mfn155(int32(4), v7)
 					mem = m.Mmemory
 					panic("wasm2go: unreachable")
 				}
@@ -27526,9 +28599,9 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 							v8 = int32(4)
 							t89 := int32(load32(mem, uint64(uint32(v1))+80))
 							t90 := int32(load32(mem, uint64(uint32(v1))+72))
-							m.Mfn134(t89, t90, int32(4), int32(4))
+							m.Mfn135(t89, t90, int32(4), int32(4))
 							mem = m.Mmemory
-							m.Mfn1883(v1 + int32(88))
+							m.Mfn1910(v1 + int32(88))
 							mem = m.Mmemory
 							v14 = int32(0)
 							mem[uint64(uint32(v1))+60] = byte(i32(0))
@@ -27582,7 +28655,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 								t98 := int32(load32(mem, uint64(uint32(v7))))
 								v14 = t98
 								if uint32(v14) >= uint32(v28) {
-									m.Mfn182(v14, v28, int32(297056))
+									m.Mfn183(v14, v28, int32(297312))
 									mem = m.Mmemory
 									panic("wasm2go: unreachable")
 								}
@@ -27590,10 +28663,10 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 								v9 = v23 + v14*int32(12)
 								t100 := int32(load32(mem, uint64(uint32(v9+int32(4)))))
 								t101 := int32(load32(mem, uint64(uint32(v9+int32(8)))))
-								m.Mfn275(t99, t100, t101)
+								m.Mfn276(t99, t100, t101)
 								mem = m.Mmemory
 								store32(mem, uint64(uint32(v3))+232, uint32(i32(-0x7ffffffe)))
-								m.Mfn1896(v19, v15, v3+int32(232))
+								m.Mfn1923(v19, v15, v3+int32(232))
 								mem = m.Mmemory
 								t102 := int32(load32(mem, uint64(uint32(v3))+72))
 								store32(mem, uint64(uint32(v5))+8, uint32(t102))
@@ -27609,7 +28682,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 								}
 							}
 						l74:
-							m.Mfn134(v17, v21, int32(4), int32(4))
+							m.Mfn135(v17, v21, int32(4), int32(4))
 							mem = m.Mmemory
 							store32(mem, uint64(uint32(v1))+88, uint32(v18))
 							store32(mem, uint64(uint32(v1))+84, uint32(v8))
@@ -27644,7 +28717,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 						t71 := v3 + int32(232)
 						v4 = v1 + int32(136)
 						t72 := int32(load32(mem, uint64(uint32(v2))))
-						m.Mfn1897(t71, v4, t72)
+						m.Mfn1924(t71, v4, t72)
 						mem = m.Mmemory
 						t73 := int32(load32(mem, uint64(uint32(v3))+232))
 						v8 = t73
@@ -27660,7 +28733,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 						v7 = t75
 						memory_copy(mem, uint32(v3+int32(180)), uint32(v3+int32(244)), uint32(52))
 						t76 := int32(load32(mem, uint64(uint32(v4))))
-						m.Mfn662(t76)
+						m.Mfn674(t76)
 						mem = m.Mmemory
 						store64(mem, uint64(uint32(v3))+232, uint64(0x1ffffffff))
 						v4 = int32(1)
@@ -27669,7 +28742,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 							goto l62
 						}
 						memory_copy(mem, uint32(v3+int32(300)), uint32(v3+int32(180)), uint32(52))
-						m.Mfn663(v3 + int32(232))
+						m.Mfn675(v3 + int32(232))
 						mem = m.Mmemory
 						v5 = v8
 						v4 = v7
@@ -27678,7 +28751,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 					memory_copy(mem, uint32(v3+int32(128)), uint32(v3+int32(300)), uint32(52))
 					mem[uint64(uint32(v11))] = byte(i32(1))
 					memory_copy(mem, uint32(v3+int32(12)), uint32(v3+int32(128)), uint32(52))
-					m.Mfn1881(v10)
+					m.Mfn1908(v10)
 					mem = m.Mmemory
 					if v5 == int32(-1) {
 						goto l65
@@ -27702,13 +28775,13 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 						}
 					}
 				l66:
-					m.Mfn669(v3 + int32(64))
+					m.Mfn681(v3 + int32(64))
 					mem = m.Mmemory
 					v4 = int32(1)
 				l65:
 					t79 := int32(load32(mem, uint64(uint32(v1))+80))
 					t80 := int32(load32(mem, uint64(uint32(v1))+72))
-					m.Mfn134(t79, t80, int32(4), int32(4))
+					m.Mfn135(t79, t80, int32(4), int32(4))
 					mem = m.Mmemory
 					v5 = int32(88)
 					goto l69
@@ -27718,7 +28791,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 				t82 := v5
 				v8 = t81
 				if uint32(t82) >= uint32(v8) {
-					m.Mfn182(v5, v8, int32(302732))
+					m.Mfn183(v5, v8, int32(302988))
 					mem = m.Mmemory
 					panic("wasm2go: unreachable")
 				}
@@ -27729,11 +28802,11 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 				store32(mem, uint64(uint32(v5)), uint32(1))
 				t85 := int32(load32(mem, uint64(uint32(v1))+68))
 				t86 := int32(load32(mem, uint64(uint32(v1))+64))
-				m.Mfn1899(v1+int32(44), v6+t85+int32(1), t86)
+				m.Mfn1926(v1+int32(44), v6+t85+int32(1), t86)
 				mem = m.Mmemory
 			}
 		l67:
-			m.Mfn669(v3 + int32(64))
+			m.Mfn681(v3 + int32(64))
 			mem = m.Mmemory
 			t87 := int32(load32(mem, uint64(uint32(v1))+76))
 			v14 = t87
@@ -27785,7 +28858,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 					t105 := v3 + int32(232)
 					v4 = v1 + int32(104)
 					t106 := int32(load32(mem, uint64(uint32(v2))))
-					m.Mfn1897(t105, v4, t106)
+					m.Mfn1924(t105, v4, t106)
 					mem = m.Mmemory
 					t107 := int32(load32(mem, uint64(uint32(v3))+232))
 					v8 = t107
@@ -27801,7 +28874,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 					v7 = t109
 					memory_copy(mem, uint32(v3+int32(180)), uint32(v3+int32(244)), uint32(52))
 					t110 := int32(load32(mem, uint64(uint32(v4))))
-					m.Mfn662(t110)
+					m.Mfn674(t110)
 					mem = m.Mmemory
 					store64(mem, uint64(uint32(v3))+232, uint64(0x1ffffffff))
 					v4 = int32(1)
@@ -27810,7 +28883,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 						goto l82
 					}
 					memory_copy(mem, uint32(v3+int32(300)), uint32(v3+int32(180)), uint32(52))
-					m.Mfn663(v3 + int32(232))
+					m.Mfn675(v3 + int32(232))
 					mem = m.Mmemory
 					v5 = v8
 					v4 = v7
@@ -27822,7 +28895,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 				store32(mem, uint64(uint32(v3))+72, uint32(v6))
 				store32(mem, uint64(uint32(v3))+68, uint32(v4))
 				store32(mem, uint64(uint32(v3))+64, uint32(v5))
-				m.Mfn1881(v12)
+				m.Mfn1908(v12)
 				mem = m.Mmemory
 				{
 					if v5 != int32(-1) {
@@ -27838,7 +28911,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 					t113 := v5
 					v8 = t112
 					if uint32(t113) >= uint32(v8) {
-						m.Mfn182(v5, v8, int32(302748))
+						m.Mfn183(v5, v8, int32(303004))
 						mem = m.Mmemory
 						panic("wasm2go: unreachable")
 					}
@@ -27849,7 +28922,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 					goto l88
 				}
 			l85:
-				m.Mfn663(v3 + int32(64))
+				m.Mfn675(v3 + int32(64))
 				mem = m.Mmemory
 			l88:
 				t115 := int32(load32(mem, uint64(uint32(v1))+84))
@@ -27860,7 +28933,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 				goto l83
 			}
 		l81:
-			m.Mfn1883(v1 + int32(80))
+			m.Mfn1910(v1 + int32(80))
 			mem = m.Mmemory
 			mem[uint64(uint32(v1))+60] = byte(i32(0))
 			t122 := int32(load32(mem, uint64(uint32(v1))+28))
@@ -27872,7 +28945,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 			goto l8
 		}
 	l69:
-		m.Mfn1883(v1 + v5)
+		m.Mfn1910(v1 + v5)
 		mem = m.Mmemory
 		{
 			t125 := int32(mem[uint64(uint32(v1))+60])
@@ -27881,7 +28954,7 @@ func (m *Module) Mfn1891(v0, v1, v2 int32) {
 			}
 			t126 := int32(load32(mem, uint64(uint32(v1))+44))
 			t127 := int32(load32(mem, uint64(uint32(v1+int32(48)))))
-			m.Mfn134(t126, t127, int32(4), int32(4))
+			m.Mfn135(t126, t127, int32(4), int32(4))
 			mem = m.Mmemory
 		}
 	l91:
@@ -27901,7 +28974,7 @@ l7:
 	mem[uint64(uint32(v1))+61] = byte(v4)
 	m.Mg0 = v3 + int32(352)
 }
-func (m *Module) Mfn1892(v0, v1, v2 int32) {
+func (m *Module) Mfn1919(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8 int32
 	var v9 int64
 	var v10 int32
@@ -27923,7 +28996,7 @@ func (m *Module) Mfn1892(v0, v1, v2 int32) {
 						t7 := int32(mem[uint64(uint32(v1))+64])
 						switch t7 {
 						case 1:
-							m.Mfn566(int32(301916))
+							m.Mfn579(int32(302172))
 							mem = m.Mmemory
 							panic("wasm2go: unreachable")
 						case 2:
@@ -27951,20 +29024,20 @@ func (m *Module) Mfn1892(v0, v1, v2 int32) {
 				case 3:
 					t4 := v3 + int32(8)
 					v5 = v1 + int32(96)
-					m.Mfn1898(t4, v5, v2)
+					m.Mfn1925(t4, v5, v2)
 					mem = m.Mmemory
 					t5 := int32(load32(mem, uint64(uint32(v3))+8))
 					v4 = t5
 					if v4 != int32(-2) {
 						t6 := int32(load32(mem, uint64(uint32(v3))+12))
 						v6 = t6
-						m.Mfn1882(v5)
+						m.Mfn1909(v5)
 						mem = m.Mmemory
 						v5 = int32(-1)
 						if v4 == int32(-1) {
 							goto l7
 						}
-						m.Mfn1144(v1 + int32(52))
+						m.Mfn1162(v1 + int32(52))
 						mem = m.Mmemory
 						goto l8
 					}
@@ -27972,7 +29045,7 @@ func (m *Module) Mfn1892(v0, v1, v2 int32) {
 					v0 = int32(3)
 					goto l6
 				case 1:
-					m.Mfn566(int32(302764))
+					m.Mfn579(int32(303020))
 					mem = m.Mmemory
 					panic("wasm2go: unreachable")
 				}
@@ -27986,7 +29059,7 @@ func (m *Module) Mfn1892(v0, v1, v2 int32) {
 			t11 := v3 + int32(72)
 			v7 = v1 + int32(52)
 			memory_copy(mem, uint32(t11), uint32(v7), uint32(40))
-			m.Mfn1896(v3+int32(16), v4, v3+int32(72))
+			m.Mfn1923(v3+int32(16), v4, v3+int32(72))
 			mem = m.Mmemory
 			t12 := int64(load64(mem, uint64(uint32(v3))+16))
 			v9 = t12
@@ -28006,7 +29079,7 @@ func (m *Module) Mfn1892(v0, v1, v2 int32) {
 		t13 := v3 + int32(72)
 		v10 = v1 + int32(60)
 		t14 := int32(load32(mem, uint64(uint32(v2))))
-		m.Mfn1897(t13, v10, t14)
+		m.Mfn1924(t13, v10, t14)
 		mem = m.Mmemory
 		t15 := int32(load32(mem, uint64(uint32(v3))+72))
 		v5 = t15
@@ -28022,7 +29095,7 @@ func (m *Module) Mfn1892(v0, v1, v2 int32) {
 		v4 = t17
 		memory_copy(mem, uint32(v3+int32(16)), uint32(v3+int32(84)), uint32(52))
 		t18 := int32(load32(mem, uint64(uint32(v10))))
-		m.Mfn662(t18)
+		m.Mfn674(t18)
 		mem = m.Mmemory
 		store64(mem, uint64(uint32(v3))+72, uint64(0x1ffffffff))
 		if v5 != int32(-2) {
@@ -28033,12 +29106,12 @@ func (m *Module) Mfn1892(v0, v1, v2 int32) {
 		goto l13
 	l15:
 		memory_copy(mem, uint32(v3+int32(140)), uint32(v3+int32(16)), uint32(52))
-		m.Mfn663(v3 + int32(72))
+		m.Mfn675(v3 + int32(72))
 		mem = m.Mmemory
 	}
 l13:
 	mem[uint64(uint32(v8))] = byte(i32(1))
-	m.Mfn1881(v7)
+	m.Mfn1908(v7)
 	mem = m.Mmemory
 	goto l8
 l8:
@@ -28052,7 +29125,7 @@ l6:
 	mem[uint64(uint32(v1))+48] = byte(v0)
 	m.Mg0 = v3 + int32(192)
 }
-func (m *Module) Mfn1901(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn1928(v0, v1, v2, v3 int32) {
 	var v4, v5 int32
 	t0 := m.Mg0
 	v4 = t0 - int32(16)
@@ -28060,7 +29133,7 @@ func (m *Module) Mfn1901(v0, v1, v2, v3 int32) {
 	mem := m.Mmemory
 	switch v1 & int32(255) {
 	default:
-		m.Mfn1906(v4, v2, v3, int32(467488), int32(5))
+		m.Mfn1933(v4, v2, v3, int32(468028), int32(5))
 		mem = m.Mmemory
 		t1 := int32(load32(mem, uint64(uint32(v4))+12))
 		t2 := int32(load32(mem, uint64(uint32(v4))))
@@ -28079,7 +29152,7 @@ func (m *Module) Mfn1901(v0, v1, v2, v3 int32) {
 		v2 = p6
 		goto l3
 	case 1:
-		m.Mfn1906(v4, v2, v3, int32(0x7222f), int32(8))
+		m.Mfn1933(v4, v2, v3, int32(468043), int32(8))
 		mem = m.Mmemory
 		{
 			{
@@ -28094,7 +29167,7 @@ func (m *Module) Mfn1901(v0, v1, v2, v3 int32) {
 				goto l5
 			}
 		l4:
-			m.Mfn1906(v4, v2, v3, int32(300154), int32(8))
+			m.Mfn1933(v4, v2, v3, int32(300410), int32(8))
 			mem = m.Mmemory
 			t10 := int32(load32(mem, uint64(uint32(v4))+8))
 			t11 := int32(load32(mem, uint64(uint32(v4))))
@@ -28119,7 +29192,7 @@ func (m *Module) Mfn1901(v0, v1, v2, v3 int32) {
 		v2 = p15
 		goto l3
 	case 2:
-		m.Mfn1906(v4, v2, v3, int32(467532), int32(6))
+		m.Mfn1933(v4, v2, v3, int32(468072), int32(6))
 		mem = m.Mmemory
 		t16 := int32(load32(mem, uint64(uint32(v4))+8))
 		t17 := int32(load32(mem, uint64(uint32(v4))))
@@ -28136,13 +29209,13 @@ l3:
 	store32(mem, uint64(uint32(v0)), uint32(v2))
 	m.Mg0 = v4 + int32(16)
 }
-func (m *Module) Mfn1902(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn1929(v0, v1, v2, v3 int32) {
 	var v4 int32
 	var v5 int64
 	t0 := m.Mg0
 	v4 = t0 - int32(32)
 	m.Mg0 = v4
-	m.Mfn1901(v4+int32(8), v1, v2, v3)
+	m.Mfn1928(v4+int32(8), v1, v2, v3)
 	v5 = int64(0)
 	mem := m.Mmemory
 	{
@@ -28152,7 +29225,7 @@ func (m *Module) Mfn1902(v0, v1, v2, v3 int32) {
 			goto l0
 		}
 		t2 := int32(load32(mem, uint64(uint32(v4))+12))
-		m.Mfn1850(v4+int32(16), v3, t2)
+		m.Mfn1877(v4+int32(16), v3, t2)
 		mem = m.Mmemory
 		t3 := int32(mem[uint64(uint32(v4))+16])
 		if t3 != 0 {
@@ -28166,7 +29239,7 @@ l0:
 	store64(mem, uint64(uint32(v0)), uint64(v5))
 	m.Mg0 = v4 + int32(32)
 }
-func (m *Module) Mfn1907(v0, v1 int32) int32 {
+func (m *Module) Mfn1934(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+8))
@@ -28228,7 +29301,7 @@ func (m *Module) Mfn1907(v0, v1 int32) int32 {
 			if uint32(v0) < uint32(v1) {
 				p11 = t10
 			}
-			t12 := m.Mfn3893(t8, t9, p11)
+			t12 := m.Mfn3925(t8, t9, p11)
 			v6 = t12
 			p13 := v0 - v1
 			if v6 != 0 {
@@ -28244,7 +29317,7 @@ func (m *Module) Mfn1907(v0, v1 int32) int32 {
 			if uint32(v2) < uint32(v4) {
 				p14 = v2
 			}
-			t17 := m.Mfn3893(t15, t16, p14)
+			t17 := m.Mfn3925(t15, t16, p14)
 			v0 = t17
 			p18 := v2 - v4
 			if v0 != 0 {
@@ -28255,14 +29328,14 @@ func (m *Module) Mfn1907(v0, v1 int32) int32 {
 	l6:
 		return int32(uint32(v0) >> 31)
 	l5:
-		m.Mfn547(v5, v4, v1, v4, int32(300180))
+		m.Mfn560(v5, v4, v1, v4, int32(300436))
 		panic("wasm2go: unreachable")
 	}
 l2:
-	m.Mfn547(v3, v2, v0, v2, int32(300164))
+	m.Mfn560(v3, v2, v0, v2, int32(300420))
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn1904(v0, v1 int32) {
+func (m *Module) Mfn1931(v0, v1 int32) {
 	var v2, v3 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -28271,7 +29344,7 @@ func (m *Module) Mfn1904(v0, v1 int32) {
 	{
 		t1 := v1
 		v3 = v1 + int32(-16)
-		t2 := m.Mfn1907(t1, v3)
+		t2 := m.Mfn1934(t1, v3)
 		mem = m.Mmemory
 		if t2 == 0 {
 			goto l0
@@ -28292,7 +29365,7 @@ func (m *Module) Mfn1904(v0, v1 int32) {
 			}
 			t7 := v2
 			v3 = v1 + int32(-16)
-			t8 := m.Mfn1907(t7, v3)
+			t8 := m.Mfn1934(t7, v3)
 			mem = m.Mmemory
 			if t8 != 0 {
 				goto l2
@@ -28307,7 +29380,7 @@ func (m *Module) Mfn1904(v0, v1 int32) {
 l0:
 	m.Mg0 = v2 + int32(16)
 }
-func (m *Module) Mfn1909(v0, v1 int32) {
+func (m *Module) Mfn1936(v0, v1 int32) {
 	var v2, v3, v4, v5, v6 int32
 	var v7, v8, v9 int64
 	var v10, v11, v12, v13, v14 int32
@@ -28369,7 +29442,7 @@ l1:
 				v12 = v6
 				goto l4
 			l3:
-				t8 := m.Mfn1907(v0+v6<<4, v0+v10<<4)
+				t8 := m.Mfn1934(v0+v6<<4, v0+v10<<4)
 				mem = m.Mmemory
 				v12 = v6 + t8
 			}
@@ -28377,7 +29450,7 @@ l1:
 			v13 = v0 + v5<<4
 			t9 := v13
 			v14 = v0 + v12<<4
-			t10 := m.Mfn1907(t9, v14)
+			t10 := m.Mfn1934(t9, v14)
 			mem = m.Mmemory
 			if t10 == 0 {
 				goto l2
@@ -28412,7 +29485,7 @@ l2:
 	}
 	m.Mg0 = v2 + int32(16)
 }
-func (m *Module) Mfn1910(v0, v1, v2, v3 int32) int32 {
+func (m *Module) Mfn1937(v0, v1, v2, v3 int32) int32 {
 	var v4, v5 int32
 	{
 		if uint32(v3) < uint32(8) {
@@ -28425,22 +29498,22 @@ func (m *Module) Mfn1910(v0, v1, v2, v3 int32) int32 {
 		t2 := t1 + v4
 		t3 := v0
 		v5 = v3 * int32(112)
-		t4 := m.Mfn1910(t0, t2, t3+v5, v3)
+		t4 := m.Mfn1937(t0, t2, t3+v5, v3)
 		v0 = t4
-		t5 := m.Mfn1910(v1, v1+v4, v1+v5, v3)
+		t5 := m.Mfn1937(v1, v1+v4, v1+v5, v3)
 		v1 = t5
-		t6 := m.Mfn1910(v2, v2+v4, v2+v5, v3)
+		t6 := m.Mfn1937(v2, v2+v4, v2+v5, v3)
 		v2 = t6
 	}
 l0:
 	{
-		t7 := m.Mfn1907(v0, v1)
+		t7 := m.Mfn1934(v0, v1)
 		v3 = t7
-		t8 := m.Mfn1907(v0, v2)
+		t8 := m.Mfn1934(v0, v2)
 		if v3 != t8 {
 			goto l1
 		}
-		t9 := m.Mfn1907(v1, v2)
+		t9 := m.Mfn1934(v1, v2)
 		p10 := v1
 		if v3^t9 != 0 {
 			p10 = v2
@@ -28450,11 +29523,11 @@ l0:
 l1:
 	return v0
 }
-func (m *Module) Mfn1911(v0, v1 int32) {
+func (m *Module) Mfn1938(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9 int32
-	t0 := m.Mfn1907(v0+int32(16), v0)
+	t0 := m.Mfn1934(v0+int32(16), v0)
 	v2 = t0
-	t1 := m.Mfn1907(v0+int32(48), v0+int32(32))
+	t1 := m.Mfn1934(v0+int32(48), v0+int32(32))
 	t2 := v0
 	v3 = t1
 	p3 := int32(32)
@@ -28474,13 +29547,13 @@ func (m *Module) Mfn1911(v0, v1 int32) {
 	t8 := v4
 	t9 := v4
 	v0 = v0 + v2<<4
-	t10 := m.Mfn1907(t9, v0)
+	t10 := m.Mfn1934(t9, v0)
 	v2 = t10
 	p11 := t8
 	if v2 != 0 {
 		p11 = t7
 	}
-	t12 := m.Mfn1907(v3, v5)
+	t12 := m.Mfn1934(v3, v5)
 	v6 = t12
 	p13 := p11
 	if v6 != 0 {
@@ -28498,7 +29571,7 @@ func (m *Module) Mfn1911(v0, v1 int32) {
 		p17 = t16
 	}
 	v8 = p17
-	t18 := m.Mfn1907(t15, v8)
+	t18 := m.Mfn1934(t15, v8)
 	v9 = t18
 	t20 := v1
 	p19 := v0
@@ -28542,7 +29615,7 @@ func (m *Module) Mfn1911(v0, v1 int32) {
 	t34 := int64(load64(mem, uint64(uint32(v0))+8))
 	store64(mem, uint64(uint32(v1))+56, uint64(t34))
 }
-func (m *Module) Mfn1913(v0, v1, v2 int32) {
+func (m *Module) Mfn1940(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9, v10 int32
 	t0 := v2
 	v3 = v1<<4 + int32(-16)
@@ -28555,7 +29628,7 @@ func (m *Module) Mfn1913(v0, v1, v2 int32) {
 	mem := m.Mmemory
 l0:
 	{
-		t2 := m.Mfn1907(v3, v0)
+		t2 := m.Mfn1934(v3, v0)
 		mem = m.Mmemory
 		t3 := v2
 		t4 := v3
@@ -28570,7 +29643,7 @@ l0:
 		store64(mem, uint64(uint32(t3))+8, uint64(t7))
 		t8 := int64(load64(mem, uint64(uint32(v9))))
 		store64(mem, uint64(uint32(v2)), uint64(t8))
-		t9 := m.Mfn1907(v5, v7)
+		t9 := m.Mfn1934(v5, v7)
 		mem = m.Mmemory
 		t10 := v4
 		t11 := v7
@@ -28637,15 +29710,15 @@ l1:
 	}
 	return
 l2:
-	m.Mfn567()
+	m.Mfn580()
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn1912(v0, v1, v2 int32) {
-	m.Mfn1911(v0, v2)
-	m.Mfn1911(v0+int32(64), v2+int32(64))
-	m.Mfn1913(v2, int32(8), v1)
+func (m *Module) Mfn1939(v0, v1, v2 int32) {
+	m.Mfn1938(v0, v2)
+	m.Mfn1938(v0+int32(64), v2+int32(64))
+	m.Mfn1940(v2, int32(8), v1)
 }
-func (m *Module) Mfn1908(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn1935(v0, v1, v2, v3 int32) {
 	var v4, v5, v6, v7, v8 int32
 	var v9 int64
 	var v10, v11, v12, v13, v14, v15 int32
@@ -28662,7 +29735,7 @@ func (m *Module) Mfn1908(v0, v1, v2, v3 int32) {
 			if v3 != 0 {
 				goto l1
 			}
-			m.Mfn1909(v0, v1)
+			m.Mfn1936(v0, v1)
 			mem = m.Mmemory
 			goto l2
 		l1:
@@ -28675,22 +29748,22 @@ func (m *Module) Mfn1908(v0, v1, v2, v3 int32) {
 					if uint32(v1) < uint32(64) {
 						goto l3
 					}
-					t2 := m.Mfn1910(v0, v7, v6, v5)
+					t2 := m.Mfn1937(v0, v7, v6, v5)
 					mem = m.Mmemory
 					v5 = t2
 					goto l4
 				}
 			l3:
 				v5 = v0
-				t3 := m.Mfn1907(v0, v7)
+				t3 := m.Mfn1934(v0, v7)
 				mem = m.Mmemory
 				v8 = t3
-				t4 := m.Mfn1907(v0, v6)
+				t4 := m.Mfn1934(v0, v6)
 				mem = m.Mmemory
 				if v8 != t4 {
 					goto l4
 				}
-				t5 := m.Mfn1907(v7, v6)
+				t5 := m.Mfn1934(v7, v6)
 				mem = m.Mmemory
 				p6 := v7
 				if v8^t5 != 0 {
@@ -28710,7 +29783,7 @@ func (m *Module) Mfn1908(v0, v1, v2, v3 int32) {
 							}
 							t7 := v2
 							v6 = v0 + v5
-							t8 := m.Mfn1907(t7, v6)
+							t8 := m.Mfn1934(t7, v6)
 							mem = m.Mmemory
 							if t8 != 0 {
 								goto l5
@@ -28743,7 +29816,7 @@ func (m *Module) Mfn1908(v0, v1, v2, v3 int32) {
 									v6 = int32(0)
 								l8:
 									{
-										t18 := m.Mfn1907(v0, v5)
+										t18 := m.Mfn1934(v0, v5)
 										mem = m.Mmemory
 										v8 = t18
 										v7 = v10 + v6<<4
@@ -28759,7 +29832,7 @@ func (m *Module) Mfn1908(v0, v1, v2, v3 int32) {
 										store64(mem, uint64(uint32(v7)), uint64(t22))
 										t23 := v0
 										v7 = v5 + int32(16)
-										t24 := m.Mfn1907(t23, v7)
+										t24 := m.Mfn1934(t23, v7)
 										mem = m.Mmemory
 										v13 = t24
 										t25 := v10
@@ -28822,7 +29895,7 @@ func (m *Module) Mfn1908(v0, v1, v2, v3 int32) {
 						v6 = int32(0)
 					l12:
 						{
-							t39 := m.Mfn1907(v5, v0)
+							t39 := m.Mfn1934(v5, v0)
 							mem = m.Mmemory
 							v8 = t39
 							v7 = v10 + v6<<4
@@ -28837,7 +29910,7 @@ func (m *Module) Mfn1908(v0, v1, v2, v3 int32) {
 							t43 := int64(load64(mem, uint64(uint32(v5))))
 							store64(mem, uint64(uint32(v7)), uint64(t43))
 							v7 = v5 + int32(16)
-							t44 := m.Mfn1907(v7, v0)
+							t44 := m.Mfn1934(v7, v0)
 							mem = m.Mmemory
 							v13 = t44
 							t45 := v10
@@ -28867,7 +29940,7 @@ func (m *Module) Mfn1908(v0, v1, v2, v3 int32) {
 						{
 							v8 = v7
 							v7 = v5
-							t50 := m.Mfn1907(v7, v0)
+							t50 := m.Mfn1934(v7, v0)
 							mem = m.Mmemory
 							v13 = t50
 							v5 = v10 + v6<<4
@@ -28888,7 +29961,7 @@ func (m *Module) Mfn1908(v0, v1, v2, v3 int32) {
 						}
 						v7 = v5 + int32(-16)
 					l13:
-						t55 := m.Mfn1907(v4, v0)
+						t55 := m.Mfn1934(v4, v0)
 						mem = m.Mmemory
 						v8 = t55
 						v5 = v10 + v6<<4
@@ -28919,7 +29992,7 @@ func (m *Module) Mfn1908(v0, v1, v2, v3 int32) {
 						store64(mem, uint64(uint32(v5))+8, uint64(t64))
 						t65 := int64(load64(mem, uint64(uint32(v4))))
 						store64(mem, uint64(uint32(v5)), uint64(t65))
-						m.Mfn1908(v0, v6, v2, v3)
+						m.Mfn1935(v0, v6, v2, v3)
 						mem = m.Mmemory
 						v1 = v1 + (v6 ^ int32(-1))
 						v0 = v5 + int32(16)
@@ -28937,7 +30010,7 @@ func (m *Module) Mfn1908(v0, v1, v2, v3 int32) {
 						v8 = v7
 						t66 := v0
 						v7 = v5
-						t67 := m.Mfn1907(t66, v7)
+						t67 := m.Mfn1934(t66, v7)
 						mem = m.Mmemory
 						v13 = t67
 						v5 = v10 + v6<<4
@@ -28958,7 +30031,7 @@ func (m *Module) Mfn1908(v0, v1, v2, v3 int32) {
 					}
 					v7 = v5 + int32(-16)
 				l17:
-					t72 := m.Mfn1907(v0, v4)
+					t72 := m.Mfn1934(v0, v4)
 					mem = m.Mmemory
 					v8 = t72
 					v5 = v10 + v6<<4
@@ -29031,9 +30104,9 @@ func (m *Module) Mfn1908(v0, v1, v2, v3 int32) {
 					v11 = int32(1)
 					goto l23
 				}
-				m.Mfn1911(v0, v4)
+				m.Mfn1938(v0, v4)
 				mem = m.Mmemory
-				m.Mfn1911(v5, v6)
+				m.Mfn1938(v5, v6)
 				mem = m.Mmemory
 				goto l23
 			}
@@ -29041,11 +30114,11 @@ func (m *Module) Mfn1908(v0, v1, v2, v3 int32) {
 			t89 := v0
 			t90 := v4
 			v5 = v4 + v1<<4
-			m.Mfn1912(t89, t90, v5)
+			m.Mfn1939(t89, t90, v5)
 			mem = m.Mmemory
 			t91 := v0
 			v6 = v13 << 4
-			m.Mfn1912(t91+v6, v4+v6, v5+int32(128))
+			m.Mfn1939(t91+v6, v4+v6, v5+int32(128))
 			mem = m.Mmemory
 			v11 = int32(8)
 		}
@@ -29088,7 +30161,7 @@ func (m *Module) Mfn1908(v0, v1, v2, v3 int32) {
 				store64(mem, uint64(uint32(v5))+8, uint64(t99))
 				t100 := int64(load64(mem, uint64(uint32(v6))))
 				store64(mem, uint64(uint32(v5)), uint64(t100))
-				m.Mfn1904(v8, v5)
+				m.Mfn1931(v8, v5)
 				mem = m.Mmemory
 				v6 = v6 + int32(16)
 				v5 = v5 + int32(16)
@@ -29103,17 +30176,17 @@ func (m *Module) Mfn1908(v0, v1, v2, v3 int32) {
 		if v10&int32(1) == 0 {
 			goto l26
 		}
-		m.Mfn1913(v4, v1, v0)
+		m.Mfn1940(v4, v1, v0)
 	}
 l2:
 	m.Mg0 = v4 + int32(784)
 }
-func (m *Module) Mfn1903(v0, v1 int32) {
+func (m *Module) Mfn1930(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7 int32
 	mem := m.Mmemory
 	{
 		v2 = v0 + int32(16)
-		t0 := m.Mfn1907(v2, v0)
+		t0 := m.Mfn1934(v2, v0)
 		mem = m.Mmemory
 		v3 = t0
 		if v3 != 0 {
@@ -29122,7 +30195,7 @@ func (m *Module) Mfn1903(v0, v1 int32) {
 		l4:
 			{
 				v5 = v2 + int32(16)
-				t3 := m.Mfn1907(v5, v2)
+				t3 := m.Mfn1934(v5, v2)
 				mem = m.Mmemory
 				if t3 == 0 {
 					goto l1
@@ -29140,7 +30213,7 @@ func (m *Module) Mfn1903(v0, v1 int32) {
 	l2:
 		{
 			v5 = v2 + int32(16)
-			t1 := m.Mfn1907(v5, v2)
+			t1 := m.Mfn1934(v5, v2)
 			mem = m.Mmemory
 			if t1 != 0 {
 				goto l1
@@ -29190,22 +30263,22 @@ l7:
 	}
 	return
 l5:
-	m.Mfn1908(v0, v1, int32(0), int32(bits.LeadingZeros32(uint32(v1|int32(1))))<<1^int32(62))
+	m.Mfn1935(v0, v1, int32(0), int32(bits.LeadingZeros32(uint32(v1|int32(1))))<<1^int32(62))
 }
-func (m *Module) Mfn1905(v0, v1, v2 int32) {
+func (m *Module) Mfn1932(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(64)
 	m.Mg0 = v3
 	mem := m.Mmemory
 	store32(mem, uint64(uint32(v3))+44, uint32(13))
-	store32(mem, uint64(uint32(v3))+40, uint32(467519))
+	store32(mem, uint64(uint32(v3))+40, uint32(468059))
 	store32(mem, uint64(uint32(v3))+36, uint32(9))
-	store32(mem, uint64(uint32(v3))+32, uint32(554915))
+	store32(mem, uint64(uint32(v3))+32, uint32(555659))
 	store32(mem, uint64(uint32(v3))+28, uint32(8))
-	store32(mem, uint64(uint32(v3))+24, uint32(300154))
+	store32(mem, uint64(uint32(v3))+24, uint32(300410))
 	store32(mem, uint64(uint32(v3))+20, uint32(11))
-	store32(mem, uint64(uint32(v3))+16, uint32(554904))
+	store32(mem, uint64(uint32(v3))+16, uint32(555648))
 	v4 = int32(0)
 l3:
 	if v4 == int32(32) {
@@ -29220,7 +30293,7 @@ l3:
 			goto l1
 		}
 		t3 := int32(load32(mem, uint64(uint32(v5))))
-		t4 := m.Mfn3893(t3, v1+(v2-v6), v6)
+		t4 := m.Mfn3925(t3, v1+(v2-v6), v6)
 		mem = m.Mmemory
 		if t4 != 0 {
 			goto l1
@@ -29232,7 +30305,7 @@ l1:
 	v4 = v4 + int32(8)
 	goto l3
 l0:
-	m.Mfn1906(v3+int32(48), v1, v2, int32(459649), int32(5))
+	m.Mfn1933(v3+int32(48), v1, v2, int32(460185), int32(5))
 	mem = m.Mmemory
 	{
 		t5 := int32(load32(mem, uint64(uint32(v3))+48))
@@ -29269,7 +30342,7 @@ l0:
 				goto l4
 			}
 		l5:
-			m.Mfn285(v3+int32(8), int32(45), v6, v2)
+			m.Mfn287(v3+int32(8), int32(45), v6, v2)
 			mem = m.Mmemory
 			t10 := int32(load32(mem, uint64(uint32(v3))+8))
 			if t10&int32(1) == 0 {
@@ -29394,7 +30467,7 @@ l2:
 	store16(mem, uint64(uint32(v0)), uint16(v4))
 	m.Mg0 = v3 + int32(64)
 }
-func (m *Module) Mfn1900(v0, v1, v2 int32) {
+func (m *Module) Mfn1927(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14, v15, v16, v17, v18 int32
 	var v19 int64
 	var v20, v21, v22, v23, v24 int32
@@ -29516,7 +30589,7 @@ func (m *Module) Mfn1900(v0, v1, v2 int32) {
 				v1 = int32(v19)
 				t17 := v1
 				v6 = int32(int64(uint64(v19) >> 32))
-				m.Mfn1901(t15, t16, t17, v6)
+				m.Mfn1928(t15, t16, t17, v6)
 				mem = m.Mmemory
 				{
 					{
@@ -29550,7 +30623,7 @@ func (m *Module) Mfn1900(v0, v1, v2 int32) {
 						}
 					}
 				l14:
-					m.Mfn1850(v3+int32(96), v1+v21, v5)
+					m.Mfn1877(v3+int32(96), v1+v21, v5)
 					mem = m.Mmemory
 					t22 := int32(mem[uint64(uint32(v3))+96])
 					if t22 == int32(1) {
@@ -29577,7 +30650,7 @@ func (m *Module) Mfn1900(v0, v1, v2 int32) {
 					t26 := int32(mem[uint64(uint32(v9+v5))])
 					t27 := v3 + int32(16)
 					v7 = t26
-					m.Mfn1901(t27, v7, v1, v6)
+					m.Mfn1928(t27, v7, v1, v6)
 					mem = m.Mmemory
 					{
 						t28 := int32(load32(mem, uint64(uint32(v3))+16))
@@ -29590,14 +30663,14 @@ func (m *Module) Mfn1900(v0, v1, v2 int32) {
 							if t29 != v6 {
 								goto l19
 							}
-							t30 := m.Mfn3893(v8, v1, v6)
+							t30 := m.Mfn3925(v8, v1, v6)
 							mem = m.Mmemory
 							if t30 == 0 {
 								goto l18
 							}
 						}
 					l19:
-						m.Mfn1902(v3+int32(96), v7, v1, v6)
+						m.Mfn1929(v3+int32(96), v7, v1, v6)
 						mem = m.Mmemory
 						t31 := int32(load32(mem, uint64(uint32(v3))+96))
 						if t31 == 0 {
@@ -29619,7 +30692,7 @@ func (m *Module) Mfn1900(v0, v1, v2 int32) {
 					if t32 != int32(-1) {
 						goto l22
 					}
-					m.Mfn275(v3+int32(96), v18, v17)
+					m.Mfn276(v3+int32(96), v18, v17)
 					mem = m.Mmemory
 					t33 := int32(load32(mem, uint64(uint32(v3))+104))
 					store32(mem, uint64(uint32(v5))+8, uint32(t33))
@@ -29650,7 +30723,7 @@ func (m *Module) Mfn1900(v0, v1, v2 int32) {
 					if uint32(t36) >= uint32(v5) {
 						goto l24
 					}
-					m.Mfn161(v3+int32(56), v11, v5, int32(4), int32(16))
+					m.Mfn162(v3+int32(56), v11, v5, int32(4), int32(16))
 					mem = m.Mmemory
 					t38 := int32(load32(mem, uint64(uint32(v3))+64))
 					v11 = t38
@@ -29678,7 +30751,7 @@ func (m *Module) Mfn1900(v0, v1, v2 int32) {
 			v5 = v12
 			goto l10
 		l16:
-			m.Mfn547(v1, v6, v21, v6, int32(300212))
+			m.Mfn560(v1, v6, v21, v6, int32(300468))
 			mem = m.Mmemory
 			panic("wasm2go: unreachable")
 		}
@@ -29686,7 +30759,7 @@ func (m *Module) Mfn1900(v0, v1, v2 int32) {
 		goto l10
 	l10:
 		store32(mem, uint64(uint32(v3))+72, uint32(v5))
-		m.Mfn1071(v3 + int32(68))
+		m.Mfn1086(v3 + int32(68))
 		mem = m.Mmemory
 		t40 := int32(load32(mem, uint64(uint32(v3))+60))
 		v15 = t40
@@ -29723,7 +30796,7 @@ func (m *Module) Mfn1900(v0, v1, v2 int32) {
 				v5 = int32(16)
 			l30:
 				{
-					m.Mfn1904(v15, v15+v5)
+					m.Mfn1931(v15, v15+v5)
 					mem = m.Mmemory
 					t41 := v6
 					v5 = v5 + int32(16)
@@ -29733,7 +30806,7 @@ func (m *Module) Mfn1900(v0, v1, v2 int32) {
 					goto l29
 				}
 			}
-			m.Mfn1903(v15, v11)
+			m.Mfn1930(v15, v11)
 			mem = m.Mmemory
 			goto l29
 		l29:
@@ -29775,7 +30848,7 @@ func (m *Module) Mfn1900(v0, v1, v2 int32) {
 				}
 			}
 		l34:
-			m.Mfn1905(v3+int32(8), v6, v1)
+			m.Mfn1932(v3+int32(8), v6, v1)
 			mem = m.Mmemory
 			t51 := int32(load32(mem, uint64(uint32(v3))+8))
 			store32(mem, uint64(uint32(v21)), uint32(t51))
@@ -29810,7 +30883,7 @@ func (m *Module) Mfn1900(v0, v1, v2 int32) {
 		if v4 == int32(5) {
 			goto l4
 		}
-		m.Mfn669(v2)
+		m.Mfn681(v2)
 		mem = m.Mmemory
 		goto l4
 	l38:
@@ -29818,16 +30891,16 @@ func (m *Module) Mfn1900(v0, v1, v2 int32) {
 		if t56 != int32(2) {
 			goto l4
 		}
-		m.Mfn307(v2 + int32(8))
+		m.Mfn309(v2 + int32(8))
 	}
 l4:
 	m.Mg0 = v3 + int32(112)
 	return
 l36:
-	m.Mfn547(v6, v8, int32(0), v1, int32(300196))
+	m.Mfn560(v6, v8, int32(0), v1, int32(300452))
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn1893(v0, v1, v2 int32) {
+func (m *Module) Mfn1920(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(128)
@@ -29890,7 +30963,7 @@ func (m *Module) Mfn1893(v0, v1, v2 int32) {
 			case 3:
 				t7 := v3
 				v6 = v1 + int32(8)
-				m.Mfn1892(t7, v6, v2)
+				m.Mfn1919(t7, v6, v2)
 				mem = m.Mmemory
 				t8 := int32(load32(mem, uint64(uint32(v3))))
 				if t8 != int32(-2) {
@@ -29900,17 +30973,17 @@ func (m *Module) Mfn1893(v0, v1, v2 int32) {
 				v6 = int32(3)
 				goto l10
 			case 1:
-				m.Mfn566(int32(302684))
+				m.Mfn579(int32(302940))
 				mem = m.Mmemory
 				panic("wasm2go: unreachable")
 			}
 		}
 	l9:
 		memory_copy(mem, uint32(v3+int32(64)), uint32(v3), uint32(64))
-		m.Mfn1880(v6)
+		m.Mfn1907(v6)
 		mem = m.Mmemory
 		t9 := int32(load32(mem, uint64(uint32(v1))+172))
-		m.Mfn1900(v0, t9, v3+int32(64))
+		m.Mfn1927(v0, t9, v3+int32(64))
 		mem = m.Mmemory
 		v6 = int32(1)
 	}
@@ -29918,7 +30991,7 @@ l10:
 	mem[uint64(uint32(v1))+176] = byte(v6)
 	m.Mg0 = v3 + int32(128)
 }
-func (m *Module) Mfn1894(v0, v1, v2 int32) {
+func (m *Module) Mfn1921(v0, v1, v2 int32) {
 	var v3, v4, v5, v6 int32
 	var v7 int64
 	t0 := m.Mg0
@@ -29929,35 +31002,35 @@ func (m *Module) Mfn1894(v0, v1, v2 int32) {
 		t1 := int32(mem[uint64(uint32(v2))+79])
 		v4 = t1
 		if uint32(v4) >= uint32(32) {
-			m.Mfn16(int32(0), v4, int32(31), int32(457812))
+			m.Mfn16(int32(0), v4, int32(31), int32(458348))
 			mem = m.Mmemory
 			panic("wasm2go: unreachable")
 		}
 		memory_zero(mem, uint32(v3+int32(156)), uint32(64))
 		store32(mem, uint64(uint32(v3))+220, uint32(0))
 		store64(mem, uint64(uint32(v3))+128, uint64(0))
-		t2 := int32(load32(mem, uint64(uint32(i32(0)))+481604))
+		t2 := int32(load32(mem, uint64(uint32(i32(0)))+482516))
 		store32(mem, uint64(uint32(v3))+152, uint32(t2))
-		t3 := int64(load64(mem, uint64(uint32(i32(0)))+481596))
+		t3 := int64(load64(mem, uint64(uint32(i32(0)))+0x75ccc))
 		store64(mem, uint64(uint32(v3))+144, uint64(t3))
-		t4 := int64(load64(mem, uint64(uint32(i32(0)))+481588))
+		t4 := int64(load64(mem, uint64(uint32(i32(0)))+482500))
 		store64(mem, uint64(uint32(v3))+136, uint64(t4))
 		t5 := v3 + int32(128)
 		v5 = v2 + int32(48)
-		m.Mfn991(t5, v5, v4)
+		m.Mfn1002(t5, v5, v4)
 		mem = m.Mmemory
 		memory_copy(mem, uint32(v3+int32(32)), uint32(v3+int32(128)), uint32(96))
-		m.Mfn992(v3+int32(128), v3+int32(32))
+		m.Mfn1003(v3+int32(128), v3+int32(32))
 		mem = m.Mmemory
 		store32(mem, uint64(uint32(v3))+232, uint32(0))
 		store64(mem, uint64(uint32(v3))+224, uint64(0x100000000))
-		store32(mem, uint64(uint32(v3))+240, uint32(572184))
+		store32(mem, uint64(uint32(v3))+240, uint32(572688))
 		store64(mem, uint64(uint32(v3))+244, uint64(0x60000020))
 		store32(mem, uint64(uint32(v3))+236, uint32(v3+int32(224)))
-		t6 := m.Mfn993(v3+int32(128), v3+int32(236))
+		t6 := m.Mfn1004(v3+int32(128), v3+int32(236))
 		mem = m.Mmemory
 		if t6 != 0 {
-			m.Mfn146(int32(581224), int32(55), v3+int32(255), int32(572208), int32(581280))
+			m.Mfn147(int32(581736), int32(55), v3+int32(255), int32(572712), int32(581792))
 			mem = m.Mmemory
 			panic("wasm2go: unreachable")
 		}
@@ -29978,7 +31051,7 @@ func (m *Module) Mfn1894(v0, v1, v2 int32) {
 		if t11 > int32(-65) {
 			goto l3
 		}
-		m.Mfn9(int32(457184), int32(48), int32(467368))
+		m.Mfn9(int32(457720), int32(48), int32(467908))
 		mem = m.Mmemory
 		panic("wasm2go: unreachable")
 	}
@@ -29986,17 +31059,17 @@ l3:
 	store32(mem, uint64(uint32(v3))+24, uint32(32))
 l2:
 	v6 = int32(13)
-	m.Mfn647(v3+int32(16), int32(12), int32(13), int32(467384), int32(467388))
+	m.Mfn660(v3+int32(16), int32(12), int32(13), int32(467924), int32(467928))
 	mem = m.Mmemory
-	m.Mfn647(v3+int32(16), int32(16), int32(17), int32(467404), int32(467408))
+	m.Mfn660(v3+int32(16), int32(16), int32(17), int32(467944), int32(467948))
 	mem = m.Mmemory
 	{
 		{
 			if v1&int32(255) != int32(2) {
 				goto l4
 			}
-			v1 = int32(467519)
-			v4 = int32(467511)
+			v1 = int32(468059)
+			v4 = int32(468051)
 			goto l5
 		l4:
 			t12 := int32(load32(mem, uint64(uint32(v3))+20))
@@ -30010,14 +31083,14 @@ l2:
 				if v4 == int32(8) {
 					goto l7
 				}
-				m.Mfn547(v2, v4, int32(0), int32(8), int32(467424))
+				m.Mfn560(v2, v4, int32(0), int32(8), int32(467964))
 				mem = m.Mmemory
 				panic("wasm2go: unreachable")
 			}
 		l6:
 			t14 := int32(int8(mem[uint64(uint32(v2))+8]))
 			if t14 <= int32(-65) {
-				m.Mfn547(v2, v4, int32(0), int32(8), int32(467424))
+				m.Mfn560(v2, v4, int32(0), int32(8), int32(467964))
 				mem = m.Mmemory
 				panic("wasm2go: unreachable")
 			}
@@ -30066,11 +31139,11 @@ l2:
 			store32(mem, uint64(uint32(v3))+128, uint32(v2))
 			store32(mem, uint64(uint32(v3))+160, uint32(v2+int32(20)))
 			v2 = int32(5)
-			m.Mfn171(v3+int32(32), v3+int32(128), int32(5), int32(462285), int32(1))
+			m.Mfn172(v3+int32(32), v3+int32(128), int32(5), int32(462825), int32(1))
 			mem = m.Mmemory
 			store32(mem, uint64(uint32(v3))+228, uint32(7))
 			store32(mem, uint64(uint32(v3))+224, uint32(v3+int32(32)))
-			m.Mfn165(v3+int32(236), int32(152465), v3+int32(224))
+			m.Mfn166(v3+int32(236), int32(152692), v3+int32(224))
 			mem = m.Mmemory
 			t18 := int32(load32(mem, uint64(uint32(v3))+32))
 			t19 := int32(load32(mem, uint64(uint32(v3))+36))
@@ -30088,19 +31161,19 @@ l2:
 				goto l12
 			}
 			v6 = int32(10)
-			v1 = int32(0x72225)
-			v4 = int32(467488)
+			v1 = int32(468033)
+			v4 = int32(468028)
 			goto l13
 		l12:
-			v1 = int32(300154)
-			v4 = int32(0x7222f)
+			v1 = int32(300410)
+			v4 = int32(468043)
 		}
 	l5:
 		v2 = int32(8)
 	l13:
 		store32(mem, uint64(uint32(v3))+36, uint32(v2))
 		store32(mem, uint64(uint32(v3))+32, uint32(v4))
-		m.Mfn1728(v3+int32(8), v5)
+		m.Mfn1752(v3+int32(8), v5)
 		mem = m.Mmemory
 		{
 			t24 := int32(load16(mem, uint64(uint32(v3))+8))
@@ -30120,7 +31193,7 @@ l2:
 					if uint32(v2) <= uint32(int32(v7)-v6) {
 						goto l17
 					}
-					m.Mfn161(v3+int32(128), v6, v2, int32(1), int32(1))
+					m.Mfn162(v3+int32(128), v6, v2, int32(1), int32(1))
 					mem = m.Mmemory
 					t29 := int32(load32(mem, uint64(uint32(v3))+136))
 					v6 = t29
@@ -30151,7 +31224,7 @@ l2:
 					if uint32(v6) <= uint32(int32(v7)-v2) {
 						goto l20
 					}
-					m.Mfn161(v3+int32(128), v2, v6, int32(1), int32(1))
+					m.Mfn162(v3+int32(128), v2, v6, int32(1), int32(1))
 					mem = m.Mmemory
 					t36 := int32(load32(mem, uint64(uint32(v3))+136))
 					v2 = t36
@@ -30172,15 +31245,15 @@ l2:
 			}
 		}
 	l7:
-		m.Mfn547(v2, v4, int32(8), int32(12), int32(467440))
+		m.Mfn560(v2, v4, int32(8), int32(12), int32(467980))
 		mem = m.Mmemory
 		panic("wasm2go: unreachable")
 	l9:
-		m.Mfn547(v2, v4, int32(12), int32(16), int32(0x72200))
+		m.Mfn560(v2, v4, int32(12), int32(16), int32(467996))
 		mem = m.Mmemory
 		panic("wasm2go: unreachable")
 	l10:
-		m.Mfn547(v2, v4, int32(16), int32(20), int32(467472))
+		m.Mfn560(v2, v4, int32(16), int32(20), int32(468012))
 		mem = m.Mmemory
 		panic("wasm2go: unreachable")
 	l16:
@@ -30192,7 +31265,7 @@ l2:
 		store32(mem, uint64(uint32(v3))+144, uint32(v3+int32(32)))
 		store32(mem, uint64(uint32(v3))+136, uint32(v3+int32(236)))
 		store32(mem, uint64(uint32(v3))+128, uint32(v3+int32(16)))
-		m.Mfn165(v0, int32(131533), v3+int32(128))
+		m.Mfn166(v0, int32(131533), v3+int32(128))
 		mem = m.Mmemory
 		t40 := int32(load32(mem, uint64(uint32(v3))+16))
 		t41 := int32(load32(mem, uint64(uint32(v3))+20))
@@ -30201,7 +31274,7 @@ l2:
 l19:
 	m.Mg0 = v3 + int32(256)
 }
-func (m *Module) Mfn1895(v0 int32) {
+func (m *Module) Mfn1922(v0 int32) {
 	var v1, v2, v3 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+4))
@@ -30251,7 +31324,7 @@ l2:
 		m.Mfn41(v3, t8, int32(1), int32(1))
 	}
 }
-func (m *Module) Mfn1885(v0, v1, v2 int32) {
+func (m *Module) Mfn1912(v0, v1, v2 int32) {
 	var v3, v4, v5 int32
 	var v6 int64
 	var v7, v8, v9, v10, v11 int32
@@ -30275,7 +31348,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 														t1 := int32(mem[uint64(uint32(v1))+38])
 														switch t1 {
 														case 1:
-															m.Mfn566(int32(300468))
+															m.Mfn579(int32(300724))
 															mem = m.Mmemory
 															panic("wasm2go: unreachable")
 														case 2:
@@ -30290,7 +31363,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 															t93 := int32(mem[uint64(uint32(v1))+56])
 															switch t93 {
 															case 1:
-																m.Mfn566(int32(301916))
+																m.Mfn579(int32(302172))
 																mem = m.Mmemory
 																panic("wasm2go: unreachable")
 															case 2:
@@ -30385,7 +31458,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 														case 4:
 															t20 := v3 + int32(168)
 															v8 = v1 + int32(40)
-															m.Mfn1891(t20, v8, v2)
+															m.Mfn1918(t20, v8, v2)
 															mem = m.Mmemory
 															t21 := int32(load32(mem, uint64(uint32(v3))+168))
 															v5 = t21
@@ -30402,7 +31475,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 																t22 := int32(mem[uint64(uint32(v1))+95])
 																switch t22 {
 																case 1:
-																	m.Mfn566(int32(300500))
+																	m.Mfn579(int32(300756))
 																	mem = m.Mmemory
 																	panic("wasm2go: unreachable")
 																case 2:
@@ -30438,7 +31511,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 													store32(mem, uint64(uint32(v3))+176, uint32(v3+int32(116)))
 													store32(mem, uint64(uint32(v3))+168, uint32(v3+int32(40)))
 													v4 = v1 + int32(76)
-													m.Mfn165(v4, int32(131103), v3+int32(168))
+													m.Mfn166(v4, int32(131103), v3+int32(168))
 													mem = m.Mmemory
 													mem[uint64(uint32(v1))+94] = byte(i32(1))
 													t28 := int32(load32(mem, uint64(uint32(v1))+72))
@@ -30452,7 +31525,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 											l18:
 												t30 := v3 + int32(168)
 												v10 = v1 + int32(96)
-												m.Mfn1891(t30, v10, v2)
+												m.Mfn1918(t30, v10, v2)
 												mem = m.Mmemory
 												{
 													t31 := int32(load32(mem, uint64(uint32(v3))+168))
@@ -30468,7 +31541,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 												v7 = t32
 												t33 := int32(load32(mem, uint64(uint32(v3))+172))
 												v4 = t33
-												m.Mfn1879(v10)
+												m.Mfn1906(v10)
 												mem = m.Mmemory
 												if v9 == int32(-1) {
 													t55 := int32(load32(mem, uint64(uint32(v1))+76))
@@ -30499,12 +31572,12 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 										l19:
 											t38 := v3 + int32(168)
 											v4 = v1 + int32(96)
-											m.Mfn1892(t38, v4, v2)
+											m.Mfn1919(t38, v4, v2)
 											mem = m.Mmemory
 											t39 := int32(load32(mem, uint64(uint32(v3))+168))
 											if t39 != int32(-2) {
 												memory_copy(mem, uint32(v3+int32(40)), uint32(v3+int32(168)), uint32(64))
-												m.Mfn1880(v4)
+												m.Mfn1907(v4)
 												mem = m.Mmemory
 												{
 													t40 := int32(load32(mem, uint64(uint32(v3))+40))
@@ -30523,7 +31596,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 																goto l28
 															}
 															t52 := int32(load32(mem, uint64(uint32(v8))))
-															t53 := m.Mfn3893(v4, t52, v9)
+															t53 := m.Mfn3925(v4, t52, v9)
 															mem = m.Mmemory
 															var p54 int32
 															if t53 == 0 {
@@ -30539,7 +31612,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 													}
 													v4 = int32(-1)
 													if v7 != int32(-1) {
-														m.Mfn669(v3 + int32(40))
+														m.Mfn681(v3 + int32(40))
 														mem = m.Mmemory
 														v7 = int32(0)
 														goto l27
@@ -30581,7 +31654,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 										v7 = t57
 										t58 := int32(load32(mem, uint64(uint32(v3))+172))
 										v4 = t58
-										m.Mfn1879(v8)
+										m.Mfn1906(v8)
 										mem = m.Mmemory
 										if v5 == int32(-1) {
 											goto l8
@@ -30599,7 +31672,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 										store32(mem, uint64(uint32(v1))+208, uint32(v7+int32(8)))
 									}
 								l5:
-									m.Mfn1893(v3+int32(168), v1+int32(40), v2)
+									m.Mfn1920(v3+int32(168), v1+int32(40), v2)
 									mem = m.Mmemory
 									{
 										t62 := int32(load32(mem, uint64(uint32(v3))+168))
@@ -30622,7 +31695,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 												if t69 != int32(3) {
 													goto l31
 												}
-												m.Mfn1880(v1 + int32(48))
+												m.Mfn1907(v1 + int32(48))
 												mem = m.Mmemory
 											}
 										l31:
@@ -30646,7 +31719,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 											t76 := int32(load32(mem, uint64(uint32(v5+int32(112)))))
 											t77 := int32(mem[uint64(uint32(t76+int32(122)))])
 											t78 := int32(load32(mem, uint64(uint32(v5+int32(120)))))
-											m.Mfn1894(t75, t77, t78)
+											m.Mfn1921(t75, t77, t78)
 											mem = m.Mmemory
 											v5 = v4 + int32(4)
 											v7 = v7 << 4
@@ -30676,7 +31749,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 													}
 												l41:
 													store64(mem, uint64(uint32(v4)), uint64(2))
-													m.Mfn1895(v3 + int32(40))
+													m.Mfn1922(v3 + int32(40))
 													mem = m.Mmemory
 													v7 = int32(0)
 													goto l42
@@ -30690,7 +31763,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 													t82 := int32(load32(mem, uint64(uint32(v5))))
 													t83 := v10
 													v11 = t82
-													t84 := m.Mfn3893(t83, v11, v8)
+													t84 := m.Mfn3925(t83, v11, v8)
 													mem = m.Mmemory
 													if t84 == 0 {
 														v4 = int32(1)
@@ -30726,7 +31799,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 													l39:
 														v7 = v9
 													l37:
-														m.Mfn1895(v3 + int32(40))
+														m.Mfn1922(v3 + int32(40))
 														mem = m.Mmemory
 														mem[uint64(uint32(v1))+36] = byte(i32(0))
 														store32(mem, uint64(uint32(v1))+24, uint32(v9))
@@ -30751,7 +31824,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 								l27:
 									store16(mem, uint64(uint32(v1))+94, uint16(i32(256)))
 								l29:
-									m.Mfn1878(v8)
+									m.Mfn1905(v8)
 									mem = m.Mmemory
 									if v4 != int32(-1) {
 										goto l8
@@ -30773,7 +31846,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 								v4 = t100
 								t102 := int32(load32(mem, uint64(uint32(v4+int32(4)))))
 								t103 := int32(load32(mem, uint64(uint32(v4+int32(8)))))
-								m.Mfn275(t101, t102, t103)
+								m.Mfn276(t101, t102, t103)
 								mem = m.Mmemory
 								t104 := int32(load32(mem, uint64(uint32(v1))+48))
 								v4 = t104
@@ -30793,7 +31866,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 								}
 								t109 := int32(load32(mem, uint64(uint32(v1))+8))
 								t110 := int32(load32(mem, uint64(uint32(t109))+120))
-								m.Mfn1728(v3, t110+int32(48))
+								m.Mfn1752(v3, t110+int32(48))
 								mem = m.Mmemory
 								t111 := int32(load16(mem, uint64(uint32(v3))))
 								if t111 != int32(2) {
@@ -30811,10 +31884,10 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 								store32(mem, uint64(uint32(v3))+44, uint32(5))
 								store32(mem, uint64(uint32(v3))+48, uint32(v3+int32(108)))
 								store32(mem, uint64(uint32(v3))+40, uint32(v3+int32(116)))
-								m.Mfn165(v3+int32(172), int32(131103), v3+int32(40))
+								m.Mfn166(v3+int32(172), int32(131103), v3+int32(40))
 								mem = m.Mmemory
 								store32(mem, uint64(uint32(v3))+168, uint32(i32(-0x7fffffff)))
-								m.Mfn1896(v1, v7+int32(8), v3+int32(168))
+								m.Mfn1923(v1, v7+int32(8), v3+int32(168))
 								mem = m.Mmemory
 								goto l47
 							}
@@ -30832,7 +31905,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 							store32(mem, uint64(uint32(v3))+172, uint32(7))
 							store32(mem, uint64(uint32(v3))+168, uint32(v4+int32(124)))
 							store32(mem, uint64(uint32(v3))+176, uint32(v3+int32(108)))
-							m.Mfn165(v3+int32(116), int32(131505), v3+int32(168))
+							m.Mfn166(v3+int32(116), int32(131505), v3+int32(168))
 							mem = m.Mmemory
 							store32(mem, uint64(uint32(v1))+40, uint32(i32(-0x7fffffff)))
 							t118 := int64(load64(mem, uint64(uint32(v3))+116))
@@ -30845,7 +31918,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 					l6:
 						t120 := v3 + int32(168)
 						v4 = v1 + int32(40)
-						m.Mfn1892(t120, v4, v2)
+						m.Mfn1919(t120, v4, v2)
 						mem = m.Mmemory
 						{
 							t121 := int32(load32(mem, uint64(uint32(v3))+168))
@@ -30858,7 +31931,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 						}
 					l48:
 						memory_copy(mem, uint32(v3+int32(40)), uint32(v3+int32(168)), uint32(64))
-						m.Mfn1880(v4)
+						m.Mfn1907(v4)
 						mem = m.Mmemory
 						{
 							t122 := int32(load32(mem, uint64(uint32(v3))+40))
@@ -30881,7 +31954,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 						}
 					l49:
 						mem[uint64(uint32(v4))] = byte(i32(1))
-						m.Mfn663(v3 + int32(40))
+						m.Mfn675(v3 + int32(40))
 						mem = m.Mmemory
 					l51:
 						t126 := int32(load32(mem, uint64(uint32(v1))))
@@ -30908,7 +31981,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 					t128 := v3 + int32(168)
 					v10 = v1 + int32(52)
 					t129 := int32(load32(mem, uint64(uint32(v2))))
-					m.Mfn1897(t128, v10, t129)
+					m.Mfn1924(t128, v10, t129)
 					mem = m.Mmemory
 					t130 := int32(load32(mem, uint64(uint32(v3))+168))
 					v5 = t130
@@ -30924,7 +31997,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 					v4 = t132
 					memory_copy(mem, uint32(v3+int32(116)), uint32(v3+int32(180)), uint32(52))
 					t133 := int32(load32(mem, uint64(uint32(v10))))
-					m.Mfn662(t133)
+					m.Mfn674(t133)
 					mem = m.Mmemory
 					store64(mem, uint64(uint32(v3))+168, uint64(0x1ffffffff))
 					if v5 != int32(-2) {
@@ -30935,7 +32008,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 					goto l53
 				l55:
 					memory_copy(mem, uint32(v3+int32(236)), uint32(v3+int32(116)), uint32(52))
-					m.Mfn663(v3 + int32(168))
+					m.Mfn675(v3 + int32(168))
 					mem = m.Mmemory
 				}
 			l53:
@@ -30944,7 +32017,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 				store32(mem, uint64(uint32(v3))+44, uint32(v4))
 				store32(mem, uint64(uint32(v3))+40, uint32(v5))
 				memory_copy(mem, uint32(v3+int32(52)), uint32(v3+int32(236)), uint32(52))
-				m.Mfn1881(v9)
+				m.Mfn1908(v9)
 				mem = m.Mmemory
 				if v5 != int32(-1) {
 					goto l56
@@ -30964,7 +32037,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 				if t135 == 0 {
 					goto l57
 				}
-				m.Mfn661(v1)
+				m.Mfn673(v1)
 				mem = m.Mmemory
 				goto l57
 			}
@@ -30977,7 +32050,7 @@ func (m *Module) Mfn1885(v0, v1, v2 int32) {
 			goto l8
 		}
 	l56:
-		m.Mfn663(v3 + int32(40))
+		m.Mfn675(v3 + int32(40))
 		mem = m.Mmemory
 	l52:
 		{
@@ -31018,7 +32091,7 @@ l15:
 	mem[uint64(uint32(v1))+38] = byte(v4)
 	m.Mg0 = v3 + int32(288)
 }
-func (m *Module) Mfn1886(v0, v1, v2, v3 int32) int32 {
+func (m *Module) Mfn1913(v0, v1, v2, v3 int32) int32 {
 	var v4 int32
 	t0 := m.Mg0
 	v4 = t0 - int32(48)
@@ -31031,35 +32104,35 @@ func (m *Module) Mfn1886(v0, v1, v2, v3 int32) int32 {
 		store32(m.Mmemory, uint64(uint32(v4))+8, uint32(v2))
 		switch v1 + int32(127) {
 		case 3:
-			t9 := m.Mfn156(int32(6), int32(556711), int32(55), int32(556766), int32(123))
+			t9 := m.Mfn157(int32(6), int32(557455), int32(55), int32(557510), int32(123))
 			v1 = t9
 			goto l2
 		case 5:
-			t13 := m.Mfn156(int32(5), int32(301980), int32(32), int32(292844), int32(61))
+			t13 := m.Mfn157(int32(5), int32(302236), int32(32), int32(293100), int32(61))
 			v1 = t13
 			m.Mmemory[uint64(uint32(v1))+81] = byte(i32(1))
 			goto l2
 		case 7:
-			t11 := m.Mfn156(int32(11), int32(556953), int32(59), int32(557012), int32(53))
+			t11 := m.Mfn157(int32(11), int32(557697), int32(59), int32(557756), int32(53))
 			v1 = t11
 			goto l2
 		case 13:
 			store32(m.Mmemory, uint64(uint32(v4))+24, uint32(5))
 			store32(m.Mmemory, uint64(uint32(v4))+20, uint32(v4+int32(8)))
-			m.Mfn165(v4+int32(32), int32(133619), v4+int32(20))
-			t10 := m.Mfn166(int32(6), v4+int32(32), int32(556889), int32(64))
+			m.Mfn166(v4+int32(32), int32(133619), v4+int32(20))
+			t10 := m.Mfn167(int32(6), v4+int32(32), int32(557633), int32(64))
 			v1 = t10
 			goto l2
 		case 19:
 			store32(m.Mmemory, uint64(uint32(v4))+24, uint32(5))
 			store32(m.Mmemory, uint64(uint32(v4))+20, uint32(v4+int32(8)))
-			m.Mfn165(v4+int32(32), int32(137008), v4+int32(20))
-			t12 := m.Mfn166(int32(11), v4+int32(32), int32(557065), int32(47))
+			m.Mfn166(v4+int32(32), int32(137054), v4+int32(20))
+			t12 := m.Mfn167(int32(11), v4+int32(32), int32(557809), int32(47))
 			v1 = t12
 			goto l2
 		default:
 			if v1 == int32(-6) {
-				t8 := m.Mfn156(int32(11), int32(556627), int32(41), int32(556668), int32(43))
+				t8 := m.Mfn157(int32(11), int32(557371), int32(41), int32(557412), int32(43))
 				v1 = t8
 				goto l2
 			}
@@ -31070,56 +32143,56 @@ func (m *Module) Mfn1886(v0, v1, v2, v3 int32) int32 {
 			store32(m.Mmemory, uint64(uint32(v4))+36, uint32(51))
 			store32(m.Mmemory, uint64(uint32(v4))+40, uint32(v4+int32(8)))
 			store32(m.Mmemory, uint64(uint32(v4))+32, uint32(v4+int32(16)))
-			m.Mfn165(v4+int32(20), int32(132728), v4+int32(32))
-			t1 := m.Mfn166(int32(11), v4+int32(20), int32(557112), int32(37))
+			m.Mfn166(v4+int32(20), int32(132728), v4+int32(32))
+			t1 := m.Mfn167(int32(11), v4+int32(20), int32(557856), int32(37))
 			v1 = t1
 			goto l2
 		case 25:
 			store32(m.Mmemory, uint64(uint32(v4))+24, uint32(5))
 			store32(m.Mmemory, uint64(uint32(v4))+20, uint32(v4+int32(8)))
-			m.Mfn165(v4+int32(32), int32(133575), v4+int32(20))
-			t2 := m.Mfn166(int32(6), v4+int32(32), int32(556189), int32(189))
+			m.Mfn166(v4+int32(32), int32(133575), v4+int32(20))
+			t2 := m.Mfn167(int32(6), v4+int32(32), int32(556933), int32(189))
 			v1 = t2
 			goto l2
 		case 12:
-			t3 := m.Mfn156(int32(6), int32(556059), int32(72), int32(556131), int32(58))
+			t3 := m.Mfn157(int32(6), int32(556803), int32(72), int32(556875), int32(58))
 			v1 = t3
 			goto l2
 		case 9, 15:
-			t4 := m.Mfn156(int32(5), int32(467642), int32(32), int32(292844), int32(61))
+			t4 := m.Mfn157(int32(5), int32(468182), int32(32), int32(293100), int32(61))
 			v1 = t4
 			goto l2
 		case 8:
-			t5 := m.Mfn156(int32(5), int32(556378), int32(64), int32(556442), int32(67))
+			t5 := m.Mfn157(int32(5), int32(557122), int32(64), int32(557186), int32(67))
 			v1 = t5
 			goto l2
 		case 0:
-			t6 := m.Mfn156(int32(5), int32(556509), int32(48), int32(292844), int32(61))
+			t6 := m.Mfn157(int32(5), int32(557253), int32(48), int32(293100), int32(61))
 			v1 = t6
 			goto l2
 		case 2:
 			store32(m.Mmemory, uint64(uint32(v4))+24, uint32(5))
 			store32(m.Mmemory, uint64(uint32(v4))+20, uint32(v4+int32(8)))
-			m.Mfn165(v4+int32(32), int32(149405), v4+int32(20))
-			t7 := m.Mfn166(int32(11), v4+int32(32), int32(556557), int32(70))
+			m.Mfn166(v4+int32(32), int32(149488), v4+int32(20))
+			t7 := m.Mfn167(int32(11), v4+int32(32), int32(557301), int32(70))
 			v1 = t7
 			m.Mmemory[uint64(uint32(v1))+80] = byte(i32(1))
 			goto l2
 		}
 	case 1:
-		t14 := m.Mfn156(int32(5), int32(467588), int32(54), int32(292844), int32(61))
+		t14 := m.Mfn157(int32(5), int32(468128), int32(54), int32(293100), int32(61))
 		v1 = t14
 		m.Mmemory[uint64(uint32(v1))+81] = byte(i32(1))
 		goto l2
 	case 3:
-		t15 := m.Mfn156(int32(5), int32(467642), int32(32), int32(292844), int32(61))
+		t15 := m.Mfn157(int32(5), int32(468182), int32(32), int32(293100), int32(61))
 		v1 = t15
 	}
 l2:
 	m.Mg0 = v4 + int32(48)
 	return v1
 }
-func (m *Module) Mfn1887(v0, v1 int32) {
+func (m *Module) Mfn1914(v0, v1 int32) {
 	var v2, v3, v4 int32
 	var v5, v6 int64
 	var v7, v8, v9, v10 int32
@@ -31135,11 +32208,11 @@ func (m *Module) Mfn1887(v0, v1 int32) {
 	mem[uint64(uint32(v2))+15] = byte(v3)
 	{
 		if v3 == int32(1) {
-			m.Mfn277(v2+int32(15), int32(154268), int32(587316), int32(587348))
+			m.Mfn278(v2+int32(15), int32(154495), int32(587828), int32(587860))
 			panic("wasm2go: unreachable")
 		}
 		v4 = v0 + int32(28)
-		t2 := m.Mfn966(v1)
+		t2 := m.Mfn977(v1)
 		mem = m.Mmemory
 		v5 = t2
 		v6 = int64(uint64(v5)>>25) * int64(72340172838076673)
@@ -31199,7 +32272,7 @@ func (m *Module) Mfn1887(v0, v1 int32) {
 				goto l6
 			}
 		l3:
-			m.Mfn1136(v4, v12)
+			m.Mfn1154(v4, v12)
 			mem = m.Mmemory
 			t18 := int32(load32(mem, uint64(uint32(v12+int32(-4)))))
 			v1 = t18
@@ -31213,7 +32286,7 @@ func (m *Module) Mfn1887(v0, v1 int32) {
 			if v3 != int32(1) {
 				goto l5
 			}
-			m.Mfn1137(v1)
+			m.Mfn1155(v1)
 			mem = m.Mmemory
 		}
 	l5:
@@ -31222,7 +32295,7 @@ func (m *Module) Mfn1887(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) Mfn1868(v0, v1, v2 int32) {
+func (m *Module) Mfn1895(v0, v1, v2 int32) {
 	var v3, v4, v5 int32
 	var v6 int64
 	var v7 int32
@@ -31246,7 +32319,7 @@ func (m *Module) Mfn1868(v0, v1, v2 int32) {
 				v5 = t4
 				store32(mem, uint64(uint32(t5))+12, uint32(v5))
 				{
-					t6 := m.Mfn1844(v4, v5)
+					t6 := m.Mfn1871(v4, v5)
 					mem = m.Mmemory
 					v4 = t6
 					if v4 != 0 {
@@ -31263,7 +32336,7 @@ func (m *Module) Mfn1868(v0, v1, v2 int32) {
 				fallthrough
 			case 3:
 				t7 := int32(load32(mem, uint64(uint32(v2))))
-				t8 := m.Mfn1884(v1+int32(28), t7)
+				t8 := m.Mfn1911(v1+int32(28), t7)
 				mem = m.Mmemory
 				v4 = t8
 				if v4 != 0 {
@@ -31281,7 +32354,7 @@ func (m *Module) Mfn1868(v0, v1, v2 int32) {
 						if t11 != int32(3) {
 							goto l9
 						}
-						m.Mfn1874(v1 + int32(40))
+						m.Mfn1901(v1 + int32(40))
 						mem = m.Mmemory
 					}
 				l9:
@@ -31292,7 +32365,7 @@ func (m *Module) Mfn1868(v0, v1, v2 int32) {
 				v4 = int32(3)
 				goto l8
 			case 1:
-				m.Mfn566(int32(302044))
+				m.Mfn579(int32(302300))
 				mem = m.Mmemory
 				panic("wasm2go: unreachable")
 			case 4:
@@ -31315,7 +32388,7 @@ func (m *Module) Mfn1868(v0, v1, v2 int32) {
 				default:
 					t14 := v3 + int32(8)
 					v4 = v1 + int32(32)
-					m.Mfn1885(t14, v4, v2)
+					m.Mfn1912(t14, v4, v2)
 					mem = m.Mmemory
 					{
 						t15 := int32(load32(mem, uint64(uint32(v3))+8))
@@ -31331,7 +32404,7 @@ func (m *Module) Mfn1868(v0, v1, v2 int32) {
 					t17 := v3
 					v6 = t16
 					store64(mem, uint64(uint32(t17)), uint64(v6))
-					m.Mfn1875(v4)
+					m.Mfn1902(v4)
 					mem = m.Mmemory
 					v4 = int32(v6)
 					if v4 == int32(1) {
@@ -31347,7 +32420,7 @@ func (m *Module) Mfn1868(v0, v1, v2 int32) {
 						v2 = t18
 						t21 := int32(load32(mem, uint64(uint32(v2))+136))
 						t22 := int32(load32(mem, uint64(uint32(v2))+140))
-						t23 := m.Mfn1886(t19, t20, t21, t22)
+						t23 := m.Mfn1913(t19, t20, t21, t22)
 						mem = m.Mmemory
 						v2 = t23
 						goto l19
@@ -31360,14 +32433,14 @@ func (m *Module) Mfn1868(v0, v1, v2 int32) {
 						if t25 == 0 {
 							goto l21
 						}
-						t26 := m.Mfn156(int32(8), int32(480066), int32(21), int32(480087), int32(20))
+						t26 := m.Mfn157(int32(8), int32(480866), int32(21), int32(480887), int32(20))
 						mem = m.Mmemory
 						v2 = t26
 						t27 := int32(load32(mem, uint64(uint32(v3))))
 						if t27 != int32(2) {
 							goto l19
 						}
-						m.Mfn307(v3 | int32(4))
+						m.Mfn309(v3 | int32(4))
 						mem = m.Mmemory
 						goto l19
 					}
@@ -31395,19 +32468,19 @@ func (m *Module) Mfn1868(v0, v1, v2 int32) {
 				if t32 != int32(2) {
 					goto l20
 				}
-				m.Mfn307(v3 | int32(4))
+				m.Mfn309(v3 | int32(4))
 				mem = m.Mmemory
 			}
 		l20:
 			t33 := int32(load32(mem, uint64(uint32(v1))+8))
 			t34 := int32(load32(mem, uint64(uint32(v1))+12))
-			m.Mfn1887(t33, t34)
+			m.Mfn1914(t33, t34)
 			mem = m.Mmemory
 			v5 = int32(0)
 		}
 	l22:
 		t35 := int32(load32(mem, uint64(uint32(v1))+20))
-		m.Mfn1000(t35, int32(1))
+		m.Mfn1011(t35, int32(1))
 		mem = m.Mmemory
 		t36 := int32(load32(mem, uint64(uint32(v1))+16))
 		v7 = t36
@@ -31419,7 +32492,7 @@ func (m *Module) Mfn1868(v0, v1, v2 int32) {
 			goto l6
 		}
 		t39 := int32(load32(mem, uint64(uint32(v1))+16))
-		m.Mfn1137(t39)
+		m.Mfn1155(t39)
 		mem = m.Mmemory
 	}
 l6:
@@ -31431,7 +32504,7 @@ l8:
 	mem[uint64(uint32(v1))+24] = byte(v4)
 	m.Mg0 = v3 + int32(16)
 }
-func (m *Module) Mfn1871(v0 int32) int32 {
+func (m *Module) Mfn1898(v0 int32) int32 {
 	var v1, v2, v3 int32
 	t0 := m.Mg0
 	v1 = t0 - int32(16)
@@ -31442,7 +32515,7 @@ func (m *Module) Mfn1871(v0 int32) int32 {
 	mem[uint64(uint32(v0))+32] = byte(i32(1))
 	mem[uint64(uint32(v1))+15] = byte(v2)
 	if v2 == int32(1) {
-		m.Mfn277(v1+int32(15), int32(154268), int32(587316), int32(587348))
+		m.Mfn278(v1+int32(15), int32(154495), int32(587828), int32(587860))
 		panic("wasm2go: unreachable")
 	}
 	v2 = int32(0)
@@ -31452,7 +32525,7 @@ func (m *Module) Mfn1871(v0 int32) int32 {
 		if v3 == 0 {
 			goto l1
 		}
-		t3 := m.Mfn645(v3)
+		t3 := m.Mfn658(v3)
 		mem = m.Mmemory
 		t4 := v1
 		v2 = t3
@@ -31461,7 +32534,7 @@ func (m *Module) Mfn1871(v0 int32) int32 {
 		if t5 == int32(-1) {
 			goto l1
 		}
-		m.Mfn307(v1 + int32(8))
+		m.Mfn309(v1 + int32(8))
 		mem = m.Mmemory
 		v2 = int32(0)
 	}
@@ -31470,7 +32543,7 @@ l1:
 	m.Mg0 = v1 + int32(16)
 	return v2
 }
-func (m *Module) Mfn1869(v0, v1 int32) int32 {
+func (m *Module) Mfn1896(v0, v1 int32) int32 {
 	var v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(48)
@@ -31489,7 +32562,7 @@ func (m *Module) Mfn1869(v0, v1 int32) int32 {
 			v4 = int32(0)
 			goto l4
 		case 1:
-			m.Mfn566(int32(302600))
+			m.Mfn579(int32(302856))
 			mem = m.Mmemory
 			panic("wasm2go: unreachable")
 		case 3:
@@ -31516,7 +32589,7 @@ l12:
 		mem[uint64(uint32(v4))+32] = byte(i32(1))
 		mem[uint64(uint32(v2))+32] = byte(v5)
 		if v5 == int32(1) {
-			m.Mfn277(v2+int32(32), int32(154268), int32(587316), int32(587348))
+			m.Mfn278(v2+int32(32), int32(154495), int32(587828), int32(587860))
 			mem = m.Mmemory
 			panic("wasm2go: unreachable")
 		}
@@ -31534,7 +32607,7 @@ l12:
 				mem[uint64(uint32(v4))+32] = byte(i32(1))
 				mem[uint64(uint32(v2))+32] = byte(v5)
 				if v5 == int32(1) {
-					m.Mfn277(v2+int32(32), int32(154268), int32(587316), int32(587348))
+					m.Mfn278(v2+int32(32), int32(154495), int32(587828), int32(587860))
 					mem = m.Mmemory
 					panic("wasm2go: unreachable")
 				}
@@ -31554,7 +32627,7 @@ l12:
 				}
 			}
 		l8:
-			m.Mfn1876(v2)
+			m.Mfn1903(v2)
 			mem = m.Mmemory
 			v4 = int32(0)
 			v3 = int32(1)
@@ -31575,10 +32648,10 @@ l12:
 		store32(mem, uint64(uint32(v2))+36, uint32(v0+int32(36)))
 		t19 := int32(load32(mem, uint64(uint32(v0))+8))
 		store32(mem, uint64(uint32(v2))+32, uint32(t19))
-		t20 := m.Mfn1888(v2+int32(32), v1)
+		t20 := m.Mfn1915(v2+int32(32), v1)
 		mem = m.Mmemory
 		if t20 == 0 {
-			m.Mfn1876(v0 + int32(8))
+			m.Mfn1903(v0 + int32(8))
 			mem = m.Mmemory
 			{
 				t21 := int32(load32(mem, uint64(uint32(v0))+24))
@@ -31605,7 +32678,7 @@ l11:
 	m.Mg0 = v2 + int32(48)
 	return v4
 }
-func (m *Module) Mfn1867(v0, v1 int32) int32 {
+func (m *Module) Mfn1894(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7 int32
 	var v8 int64
 	var v9 int32
@@ -31629,7 +32702,7 @@ func (m *Module) Mfn1867(v0, v1 int32) int32 {
 					t2 := int32(mem[uint64(uint32(v0))+1136])
 					switch t2 {
 					case 1:
-						m.Mfn566(int32(296036))
+						m.Mfn579(int32(296292))
 						mem = m.Mmemory
 						panic("wasm2go: unreachable")
 					case 2:
@@ -31674,7 +32747,7 @@ func (m *Module) Mfn1867(v0, v1 int32) int32 {
 				t6 := int64(load64(mem, uint64(uint32(v5))+56))
 				store64(mem, uint64(uint32(v5))+48, uint64(t6))
 				t7 := int32(load32(mem, uint64(uint32(v5))+76))
-				t8 := m.Mfn1844(t7+int32(8), v5)
+				t8 := m.Mfn1871(t7+int32(8), v5)
 				mem = m.Mmemory
 				v6 = t8
 				if v6 == 0 {
@@ -31711,19 +32784,19 @@ func (m *Module) Mfn1867(v0, v1 int32) int32 {
 				if v7 != int32(1) {
 					goto l15
 				}
-				m.Mfn1137(v6)
+				m.Mfn1155(v6)
 				mem = m.Mmemory
 			l15:
 				v6 = int32(0)
 				goto l21
 			case 1:
-				m.Mfn566(int32(302060))
+				m.Mfn579(int32(302316))
 				mem = m.Mmemory
 				panic("wasm2go: unreachable")
 			}
 		}
 	l1:
-		m.Mfn566(int32(296176))
+		m.Mfn579(int32(296432))
 		mem = m.Mmemory
 	l2:
 		panic("wasm2go: unreachable")
@@ -31741,14 +32814,14 @@ func (m *Module) Mfn1867(v0, v1 int32) int32 {
 		case 1:
 			t18 := v2 + int32(36)
 			v6 = v5 + int32(88)
-			m.Mfn1868(t18, v6, v1)
+			m.Mfn1895(t18, v6, v1)
 			mem = m.Mmemory
 			t19 := int32(mem[uint64(uint32(v2))+36])
 			v7 = t19
 			if v7 != int32(2) {
 				t36 := int32(load32(mem, uint64(uint32(v2))+40))
 				v9 = t36
-				m.Mfn1870(v6)
+				m.Mfn1897(v6)
 				mem = m.Mmemory
 				{
 					if v7&int32(1) == 0 {
@@ -31763,13 +32836,13 @@ func (m *Module) Mfn1867(v0, v1 int32) int32 {
 								goto l33
 							}
 							t68 := int32(load32(mem, uint64(uint32(v5))+68))
-							m.Mfn1138(t68)
+							m.Mfn1156(t68)
 							mem = m.Mmemory
 						}
 					l33:
 						mem[uint64(uint32(v5))+80] = byte(i32(0))
 						t69 := int32(load32(mem, uint64(uint32(v5))+48))
-						m.Mfn1872(t69)
+						m.Mfn1899(t69)
 						mem = m.Mmemory
 						t70 := int32(load32(mem, uint64(uint32(v5))+76))
 						v6 = t70
@@ -31781,7 +32854,7 @@ func (m *Module) Mfn1867(v0, v1 int32) int32 {
 							goto l34
 						}
 						t73 := int32(load32(mem, uint64(uint32(v5))+76))
-						m.Mfn1847(t73)
+						m.Mfn1874(t73)
 						mem = m.Mmemory
 						goto l34
 					}
@@ -31794,7 +32867,7 @@ func (m *Module) Mfn1867(v0, v1 int32) int32 {
 							goto l29
 						}
 						t39 := int32(load32(mem, uint64(uint32(v5))+68))
-						t40 := m.Mfn1871(t39 + int32(8))
+						t40 := m.Mfn1898(t39 + int32(8))
 						mem = m.Mmemory
 						t41 := v2
 						v6 = t40
@@ -31803,7 +32876,7 @@ func (m *Module) Mfn1867(v0, v1 int32) int32 {
 							if v6 == 0 {
 								goto l30
 							}
-							m.Mfn307(v2 + int32(36))
+							m.Mfn309(v2 + int32(36))
 							mem = m.Mmemory
 							mem[uint64(uint32(v5))+128] = byte(i32(0))
 							t42 := int32(load32(mem, uint64(uint32(v5))+68))
@@ -31819,14 +32892,14 @@ func (m *Module) Mfn1867(v0, v1 int32) int32 {
 								goto l31
 							}
 							t45 := int64(load64(mem, uint64(uint32(v5))+32))
-							m.Mfn3900(v2, t45, int64(0), int64(1000000000), int64(0))
+							m.Mfn3933(v2, t45, int64(0), int64(1000000000), int64(0))
 							mem = m.Mmemory
 							t46 := int64(load32(mem, uint64(uint32(v5))+40))
 							v10 = t46
-							t47 := m.Mfn706()
+							t47 := m.Mfn718()
 							mem = m.Mmemory
 							v8 = t47
-							t48 := m.Mfn675()
+							t48 := m.Mfn687()
 							mem = m.Mmemory
 							store32(mem, uint64(uint32(v5))+112, uint32(t48))
 							store64(mem, uint64(uint32(v5))+88, uint64(0))
@@ -31858,13 +32931,13 @@ func (m *Module) Mfn1867(v0, v1 int32) int32 {
 					l31:
 						store32(mem, uint64(uint32(v2))+32, uint32(10))
 						store32(mem, uint64(uint32(v2))+28, uint32(v7))
-						m.Mfn165(v2+int32(36), int32(134504), v2+int32(28))
+						m.Mfn166(v2+int32(36), int32(134504), v2+int32(28))
 						mem = m.Mmemory
 						t58 := m.Mfn32(int32(12))
 						mem = m.Mmemory
 						v6 = t58
 						if v6 == 0 {
-							m.Mfn154(int32(4), int32(12))
+							m.Mfn155(int32(4), int32(12))
 							mem = m.Mmemory
 							panic("wasm2go: unreachable")
 						}
@@ -31872,11 +32945,11 @@ func (m *Module) Mfn1867(v0, v1 int32) int32 {
 						store32(mem, uint64(uint32(v6))+8, uint32(t59))
 						t60 := int64(load64(mem, uint64(uint32(v2))+36))
 						store64(mem, uint64(uint32(v6)), uint64(t60))
-						m.Mfn288(v6, int32(302076))
+						m.Mfn290(v6, int32(302332))
 						mem = m.Mmemory
 					}
 				l29:
-					m.Mfn307(v7)
+					m.Mfn309(v7)
 					mem = m.Mmemory
 					t61 := int32(load32(mem, uint64(uint32(v5))+68))
 					v6 = t61
@@ -31888,7 +32961,7 @@ func (m *Module) Mfn1867(v0, v1 int32) int32 {
 						goto l14
 					}
 					t64 := int32(load32(mem, uint64(uint32(v5))+68))
-					m.Mfn1138(t64)
+					m.Mfn1156(t64)
 					mem = m.Mmemory
 					goto l14
 				}
@@ -31897,7 +32970,7 @@ func (m *Module) Mfn1867(v0, v1 int32) int32 {
 			goto l23
 		case 2:
 			v6 = v5 + int32(88)
-			t20 := m.Mfn1869(v6, v1)
+			t20 := m.Mfn1896(v6, v1)
 			mem = m.Mmemory
 			if t20 == 0 {
 				goto l24
@@ -31907,15 +32980,15 @@ func (m *Module) Mfn1867(v0, v1 int32) int32 {
 		default:
 			v6 = v5 + int32(88)
 			t21 := int32(load32(mem, uint64(uint32(v1))))
-			t22 := m.Mfn708(v6, t21)
+			t22 := m.Mfn720(v6, t21)
 			mem = m.Mmemory
 			if t22 == 0 {
-				m.Mfn713(v6)
+				m.Mfn725(v6)
 				mem = m.Mmemory
 				t23 := int64(load64(mem, uint64(uint32(v5))+32))
 				v8 = t23
 				if v8 <= int64(-1) {
-					m.Mfn373(int32(570968), int32(44), int32(571012))
+					m.Mfn385(int32(571472), int32(44), int32(571516))
 					mem = m.Mmemory
 					panic("wasm2go: unreachable")
 				}
@@ -31965,10 +33038,10 @@ func (m *Module) Mfn1867(v0, v1 int32) int32 {
 			goto l23
 		}
 	l24:
-		m.Mfn1873(v6)
+		m.Mfn1900(v6)
 		mem = m.Mmemory
 	l27:
-		m.Mfn307(v5 + int32(72))
+		m.Mfn309(v5 + int32(72))
 		mem = m.Mmemory
 		v6 = int32(0)
 		goto l21
@@ -31988,14 +33061,14 @@ func (m *Module) Mfn1867(v0, v1 int32) int32 {
 				goto l35
 			}
 			t78 := int32(load32(mem, uint64(uint32(v5))+64))
-			m.Mfn1137(t78)
+			m.Mfn1155(t78)
 			mem = m.Mmemory
 		}
 	l35:
 		mem[uint64(uint32(v5))+80] = byte(i32(0))
 	l13:
 		t79 := int32(load32(mem, uint64(uint32(v5))+48))
-		m.Mfn1872(t79)
+		m.Mfn1899(t79)
 		mem = m.Mmemory
 		t80 := int32(load32(mem, uint64(uint32(v5))+76))
 		v6 = t80
@@ -32007,16 +33080,16 @@ func (m *Module) Mfn1867(v0, v1 int32) int32 {
 			goto l34
 		}
 		t83 := int32(load32(mem, uint64(uint32(v5))+76))
-		m.Mfn1847(t83)
+		m.Mfn1874(t83)
 		mem = m.Mmemory
 	}
 l34:
 	v6 = int32(1)
 	mem[uint64(uint32(v5))+81] = byte(i32(1))
-	m.Mfn1865(v0 + int32(752))
+	m.Mfn1892(v0 + int32(752))
 	mem = m.Mmemory
 	mem[uint64(uint32(v0))+1136] = byte(i32(1))
-	m.Mfn1866(v3)
+	m.Mfn1893(v3)
 	mem = m.Mmemory
 	v5 = int32(0)
 	goto l36
@@ -32030,40 +33103,40 @@ l36:
 	m.Mg0 = v2 + int32(48)
 	return v5
 }
-func (m *Module) Mfn1889(v0 int32) {
+func (m *Module) Mfn1916(v0 int32) {
 	var v1, v2, v3 int32
 	t0 := m.Mg0
 	v1 = t0 - int32(48)
 	m.Mg0 = v1
 	mem := m.Mmemory
 	{
-		t1 := int32(load32(mem, uint64(uint32(i32(0)))+721836))
+		t1 := int32(load32(mem, uint64(uint32(i32(0)))+722332))
 		if uint32(t1) > uint32(3) {
 			goto l0
 		}
-		t2 := int32(load32(mem, uint64(uint32(i32(0)))+720756))
+		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721284))
 		v2 = t2
 		{
-			t3 := int32(mem[uint64(uint32(i32(0)))+720764])
+			t3 := int32(mem[uint64(uint32(i32(0)))+721292])
 			v3 = t3
 			if uint32(v3) < uint32(3) {
 				goto l1
 			}
-			t4 := m.Mfn827(int32(720756))
+			t4 := m.Mfn839(int32(721284))
 			mem = m.Mmemory
 			v3 = t4 & int32(255)
 		}
 	l1:
-		t5 := m.Mfn828(v2, v3)
+		t5 := m.Mfn840(v2, v3)
 		mem = m.Mmemory
 		if t5 == 0 {
 			goto l0
 		}
 		store32(mem, uint64(uint32(v1))+16, uint32(1))
 		store32(mem, uint64(uint32(v1))+8, uint32(1))
-		t6 := int32(load32(mem, uint64(uint32(i32(0)))+720756))
+		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721284))
 		v3 = t6
-		store32(mem, uint64(uint32(v1))+28, uint32(295896))
+		store32(mem, uint64(uint32(v1))+28, uint32(296152))
 		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
 		store32(mem, uint64(uint32(v1))+32, uint32(136584))
 		store32(mem, uint64(uint32(v1))+44, uint32(7))
@@ -32071,7 +33144,7 @@ func (m *Module) Mfn1889(v0 int32) {
 		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
 		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
 		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
-		m.Mfn829(v3, v1+int32(8))
+		m.Mfn841(v3, v1+int32(8))
 		mem = m.Mmemory
 	}
 l0:
@@ -32080,7 +33153,7 @@ l0:
 	m.Mfn41(t7, t8, int32(1), int32(1))
 	m.Mg0 = v1 + int32(48)
 }
-func (m *Module) Mfn1918(v0 int32) {
+func (m *Module) Mfn1945(v0 int32) {
 	var v1, v2, v3, v4, v5, v6, v7, v8 int32
 	var v9 int64
 	t0 := m.Mg0
@@ -32093,7 +33166,7 @@ func (m *Module) Mfn1918(v0 int32) {
 	mem[uint64(uint32(v1))+144] = byte(v2)
 	{
 		if v2 == int32(1) {
-			m.Mfn277(v1+int32(144), int32(154268), int32(587316), int32(587348))
+			m.Mfn278(v1+int32(144), int32(154495), int32(587828), int32(587860))
 			mem = m.Mmemory
 			panic("wasm2go: unreachable")
 		}
@@ -32104,7 +33177,7 @@ func (m *Module) Mfn1918(v0 int32) {
 				goto l1
 			}
 			t3 := int32(load32(mem, uint64(uint32(v0))+200))
-			m.Mfn1141(t3, v2)
+			m.Mfn1159(t3, v2)
 			mem = m.Mmemory
 			v3 = int32(0)
 			{
@@ -32158,7 +33231,7 @@ func (m *Module) Mfn1918(v0 int32) {
 		v7 = t15
 		t16 := int32(load32(mem, uint64(uint32(v0))+156))
 		v8 = t16
-		t17 := m.Mfn706()
+		t17 := m.Mfn718()
 		mem = m.Mmemory
 		v9 = t17
 		mem[uint64(uint32(v0))+32] = byte(i32(0))
@@ -32202,18 +33275,18 @@ func (m *Module) Mfn1918(v0 int32) {
 				t24 := int32(load32(mem, uint64(uint32(v1))+76))
 				v0 = t24
 				store64(mem, uint64(uint32(v1))+144, uint64(0x1ffffffff))
-				m.Mfn1851(v1+int32(80), v0, v1+int32(144))
+				m.Mfn1878(v1+int32(80), v0, v1+int32(144))
 				mem = m.Mmemory
 				{
 					t25 := int32(load32(mem, uint64(uint32(v1))+80))
 					if t25 == int32(-2) {
 						goto l7
 					}
-					m.Mfn663(v1 + int32(80))
+					m.Mfn675(v1 + int32(80))
 					mem = m.Mmemory
 				}
 			l7:
-				m.Mfn1144(v1 + int32(24))
+				m.Mfn1162(v1 + int32(24))
 				mem = m.Mmemory
 				v0 = v4
 				v3 = v3 + int32(-1)
@@ -32227,7 +33300,7 @@ func (m *Module) Mfn1918(v0 int32) {
 			store32(mem, uint64(uint32(v1))+16, uint32(v4))
 		}
 	l5:
-		m.Mfn1142(v1 + int32(8))
+		m.Mfn1160(v1 + int32(8))
 		mem = m.Mmemory
 		m.Mfn41(v2, v6, int32(8), int32(56))
 		mem = m.Mmemory
@@ -32238,7 +33311,7 @@ l4:
 l9:
 	m.Mg0 = v1 + int32(208)
 }
-func (m *Module) Mfn1921(v0 int32) {
+func (m *Module) Mfn1948(v0 int32) {
 	var v1, v2, v3, v4, v5 int32
 	t0 := int32(load32(m.Mmemory, uint64(uint32(v0))+16))
 	v1 = t0
@@ -32249,7 +33322,7 @@ func (m *Module) Mfn1921(v0 int32) {
 	if v2 != int32(1) {
 		goto l0
 	}
-	m.Mfn1509(v1)
+	m.Mfn1531(v1)
 l0:
 	t3 := int32(load32(m.Mmemory, uint64(uint32(v0))+24))
 	t4 := int32(load32(m.Mmemory, uint64(uint32(v0))+20))
@@ -32295,7 +33368,7 @@ l0:
 			v1 = v1 - v0
 			v0 = v4 + v0*int32(80)
 		l4:
-			m.Mfn688(v0)
+			m.Mfn700(v0)
 			v0 = v0 + int32(80)
 			v1 = v1 + int32(-1)
 			if v1 != 0 {
@@ -32314,7 +33387,7 @@ l0:
 		v1 = p17
 		v0 = v4
 	l5:
-		m.Mfn688(v0)
+		m.Mfn700(v0)
 		v0 = v0 + int32(80)
 		v1 = v1 + int32(-1)
 		if v1 != 0 {
@@ -32324,7 +33397,7 @@ l0:
 l2:
 	m.Mfn41(v2, v4, int32(8), int32(80))
 }
-func (m *Module) Mfn1920(v0 int32) {
+func (m *Module) Mfn1947(v0 int32) {
 	var v1, v2, v3, v4 int32
 	var v5 int64
 	var v6 int32
@@ -32369,7 +33442,7 @@ func (m *Module) Mfn1920(v0 int32) {
 				t6 := int32(load32(mem, uint64(uint32(v6+int32(-36)))))
 				m.Mfn41(t5, t6, int32(1), int32(1))
 				mem = m.Mmemory
-				m.Mfn1921(v6 + int32(-28))
+				m.Mfn1948(v6 + int32(-28))
 				mem = m.Mmemory
 				v5 = (v5 + int64(-1)) & v5
 				v2 = v2 + int32(-1)
@@ -32389,7 +33462,7 @@ func (m *Module) Mfn1920(v0 int32) {
 		m.Mfn10(t8-v3, v4, int32(8))
 	}
 }
-func (m *Module) Mfn1922(v0 int32) {
+func (m *Module) Mfn1949(v0 int32) {
 	var v1, v2, v3, v4 int32
 	var v5 int64
 	var v6 int32
@@ -32452,7 +33525,7 @@ func (m *Module) Mfn1922(v0 int32) {
 		m.Mfn10(t8-v3, v4, int32(8))
 	}
 }
-func (m *Module) Mfn1928(v0, v1, v2 int32) {
+func (m *Module) Mfn1956(v0, v1, v2 int32) {
 	var v3, v4 int32
 	var v5, v6 int64
 	var v7 int32
@@ -32504,7 +33577,7 @@ l5:
 		goto l5
 	}
 }
-func (m *Module) Mfn1932(v0, v1, v2, v3 int32) int32 {
+func (m *Module) Mfn1960(v0, v1, v2, v3 int32) int32 {
 	var v4, v5, v6, v7, v8, v9 int32
 	mem := m.Mmemory
 	if v0 == 0 {
@@ -32539,7 +33612,7 @@ l5:
 				if uint32(v3) < uint32(v8) {
 					p3 = v3
 				}
-				t6 := m.Mfn3893(t4, t5, p3)
+				t6 := m.Mfn3925(t4, t5, p3)
 				mem = m.Mmemory
 				v9 = t6
 				p7 := v3 - v8
@@ -32578,7 +33651,7 @@ l5:
 l0:
 	return int32(0)
 }
-func (m *Module) Mfn1933(v0, v1, v2 int32) {
+func (m *Module) Mfn1961(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13 int32
 	var v14 int64
 	t0 := m.Mg0
@@ -32624,7 +33697,7 @@ func (m *Module) Mfn1933(v0, v1, v2 int32) {
 					if uint32(v2) < uint32(v12) {
 						p6 = v2
 					}
-					t9 := m.Mfn3893(t7, t8, p6)
+					t9 := m.Mfn3925(t7, t8, p6)
 					mem = m.Mmemory
 					v13 = t9
 					p10 := v2 - v12
@@ -32667,7 +33740,7 @@ func (m *Module) Mfn1933(v0, v1, v2 int32) {
 			store32(mem, uint64(uint32(v3))+76, uint32(v11))
 			store32(mem, uint64(uint32(v3))+72, uint32(0))
 			store32(mem, uint64(uint32(v3))+68, uint32(v7))
-			m.Mfn1089(v3+int32(16), v3+int32(68), v3+int32(15))
+			m.Mfn1104(v3+int32(16), v3+int32(68), v3+int32(15))
 			mem = m.Mmemory
 			goto l7
 		l6:
@@ -32693,7 +33766,7 @@ func (m *Module) Mfn1933(v0, v1, v2 int32) {
 			store32(mem, uint64(uint32(v3))+52, uint32(t18+int32(-1)))
 			store32(mem, uint64(uint32(v3))+48, uint32(0))
 			store32(mem, uint64(uint32(v3))+44, uint32(v8))
-			m.Mfn1089(v3+int32(68), v3+int32(44), v3+int32(15))
+			m.Mfn1104(v3+int32(68), v3+int32(44), v3+int32(15))
 			mem = m.Mmemory
 			t19 := int32(mem[uint64(uint32(v3))+80])
 			v2 = t19
@@ -32750,7 +33823,7 @@ func (m *Module) Mfn1933(v0, v1, v2 int32) {
 				goto l12
 			}
 			if v5 == 0 {
-				m.Mfn9(int32(293764), int32(33), int32(293800))
+				m.Mfn9(int32(294020), int32(33), int32(294056))
 				panic("wasm2go: unreachable")
 			}
 			store32(mem, uint64(uint32(v0))+4, uint32(v5+int32(-1)))
@@ -32770,7 +33843,7 @@ func (m *Module) Mfn1933(v0, v1, v2 int32) {
 l0:
 	m.Mg0 = v3 + int32(96)
 }
-func (m *Module) Mfn1937(v0, v1 int32, v2 int64) int32 {
+func (m *Module) Mfn1965(v0, v1 int32, v2 int64) int32 {
 	var v3, v4, v5, v6, v7 int32
 	var v8 int64
 	var v9 int32
@@ -32831,7 +33904,7 @@ l5:
 l0:
 	return v3
 }
-func (m *Module) Mfn1938(v0, v1 int32, v2 int64) {
+func (m *Module) Mfn1966(v0, v1 int32, v2 int64) {
 	var v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	var v12 int64
 	var v13 int32
@@ -32893,7 +33966,7 @@ func (m *Module) Mfn1938(v0, v1 int32, v2 int64) {
 					store32(mem, uint64(uint32(v3))+96, uint32(v11))
 					store32(mem, uint64(uint32(v3))+92, uint32(0))
 					store32(mem, uint64(uint32(v3))+88, uint32(v7))
-					m.Mfn1130(v3+int32(16), v3+int32(88), v3+int32(15))
+					m.Mfn1148(v3+int32(16), v3+int32(88), v3+int32(15))
 					mem = m.Mmemory
 					goto l9
 				l8:
@@ -32920,7 +33993,7 @@ func (m *Module) Mfn1938(v0, v1 int32, v2 int64) {
 					store32(mem, uint64(uint32(v3))+68, uint32(t12+int32(-1)))
 					store32(mem, uint64(uint32(v3))+64, uint32(0))
 					store32(mem, uint64(uint32(v3))+60, uint32(v10))
-					m.Mfn1130(v3+int32(88), v3+int32(60), v3+int32(15))
+					m.Mfn1148(v3+int32(88), v3+int32(60), v3+int32(15))
 					mem = m.Mmemory
 					t13 := int64(load64(mem, uint64(uint32(v3))+88))
 					v12 = t13
@@ -32983,7 +34056,7 @@ func (m *Module) Mfn1938(v0, v1 int32, v2 int64) {
 				}
 				{
 					if v5 == 0 {
-						m.Mfn9(int32(293764), int32(33), int32(293800))
+						m.Mfn9(int32(294020), int32(33), int32(294056))
 						panic("wasm2go: unreachable")
 					}
 					store32(mem, uint64(uint32(v1))+4, uint32(v5+int32(-1)))
@@ -33010,7 +34083,7 @@ func (m *Module) Mfn1938(v0, v1 int32, v2 int64) {
 l7:
 	m.Mg0 = v3 + int32(128)
 }
-func (m *Module) Mfn1939(v0, v1 int32, v2 int64) {
+func (m *Module) Mfn1967(v0, v1 int32, v2 int64) {
 	var v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	var v12 int64
 	var v13 int32
@@ -33072,7 +34145,7 @@ func (m *Module) Mfn1939(v0, v1 int32, v2 int64) {
 					store32(mem, uint64(uint32(v3))+128, uint32(v11))
 					store32(mem, uint64(uint32(v3))+124, uint32(0))
 					store32(mem, uint64(uint32(v3))+120, uint32(v7))
-					m.Mfn1133(v3+int32(16), v3+int32(120), v3+int32(15))
+					m.Mfn1151(v3+int32(16), v3+int32(120), v3+int32(15))
 					mem = m.Mmemory
 					goto l9
 				l8:
@@ -33099,7 +34172,7 @@ func (m *Module) Mfn1939(v0, v1 int32, v2 int64) {
 					store32(mem, uint64(uint32(v3))+84, uint32(t12+int32(-1)))
 					store32(mem, uint64(uint32(v3))+80, uint32(0))
 					store32(mem, uint64(uint32(v3))+76, uint32(v10))
-					m.Mfn1133(v3+int32(120), v3+int32(76), v3+int32(15))
+					m.Mfn1151(v3+int32(120), v3+int32(76), v3+int32(15))
 					mem = m.Mmemory
 					t13 := int64(load64(mem, uint64(uint32(v3))+120))
 					v12 = t13
@@ -33172,7 +34245,7 @@ func (m *Module) Mfn1939(v0, v1 int32, v2 int64) {
 				}
 				{
 					if v5 == 0 {
-						m.Mfn9(int32(293764), int32(33), int32(293800))
+						m.Mfn9(int32(294020), int32(33), int32(294056))
 						panic("wasm2go: unreachable")
 					}
 					store32(mem, uint64(uint32(v1))+4, uint32(v5+int32(-1)))
@@ -33199,7 +34272,7 @@ func (m *Module) Mfn1939(v0, v1 int32, v2 int64) {
 l7:
 	m.Mg0 = v3 + int32(176)
 }
-func (m *Module) Mfn1940(v0, v1 int32, v2 int64) int32 {
+func (m *Module) Mfn1968(v0, v1 int32, v2 int64) int32 {
 	var v3, v4, v5, v6, v7 int32
 	var v8 int64
 	var v9 int32
@@ -33260,7 +34333,7 @@ l5:
 l0:
 	return v3
 }
-func (m *Module) Mfn1941(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
+func (m *Module) Mfn1969(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 	var v6, v7, v8, v9, v10, v11, v12 int32
 	t0 := m.Mg0
 	v6 = t0 - int32(80)
@@ -33268,15 +34341,15 @@ func (m *Module) Mfn1941(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 	mem := m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v3))+24))
 	t2 := int32(load32(mem, uint64(uint32(v3))+28))
-	m.Mfn967(v6+int32(36), v1, v2, t1+int32(8), t2)
+	m.Mfn978(v6+int32(36), v1, v2, t1+int32(8), t2)
 	mem = m.Mmemory
 	t3 := int32(load32(mem, uint64(uint32(v3))+32))
 	t4 := int32(load32(mem, uint64(uint32(v3))+36))
-	m.Mfn976(v6+int32(60), t3+int32(8), t4)
+	m.Mfn987(v6+int32(60), t3+int32(8), t4)
 	mem = m.Mmemory
-	m.Mfn151(v6+int32(48), v6+int32(60))
+	m.Mfn152(v6+int32(48), v6+int32(60))
 	mem = m.Mmemory
-	m.Mfn174(v6+int32(24), v4, v6+int32(60), int32(20))
+	m.Mfn175(v6+int32(24), v4, v6+int32(60), int32(20))
 	mem = m.Mmemory
 	v1 = int32(0)
 	{
@@ -33316,7 +34389,7 @@ l4:
 	v9 = v2
 l2:
 	t8 := int64(load64(mem, uint64(uint32(v3))+72))
-	m.Mfn174(v6+int32(16), t8, v6+int32(60), int32(20))
+	m.Mfn175(v6+int32(16), t8, v6+int32(60), int32(20))
 	mem = m.Mmemory
 	{
 		t9 := int32(load32(mem, uint64(uint32(v6))+20))
@@ -33354,7 +34427,7 @@ l8:
 l9:
 	v11 = v1
 l7:
-	m.Mfn532(v6+int32(8), v5, v6+int32(60))
+	m.Mfn545(v6+int32(8), v5, v6+int32(60))
 	mem = m.Mmemory
 	{
 		t12 := int32(load32(mem, uint64(uint32(v6))+12))
@@ -33391,7 +34464,7 @@ l13:
 l14:
 	v12 = v5
 l12:
-	m.Mfn418(v0+int32(12), v3+int32(40))
+	m.Mfn430(v0+int32(12), v3+int32(40))
 	mem = m.Mmemory
 	store32(mem, uint64(uint32(v0))+44, uint32(v1))
 	store32(mem, uint64(uint32(v0))+40, uint32(v7))
@@ -33412,7 +34485,7 @@ l12:
 	store32(mem, uint64(uint32(v0))+56, uint32(t18))
 	m.Mg0 = v6 + int32(80)
 }
-func (m *Module) Mfn1944(v0, v1, v2 int32) {
+func (m *Module) Mfn1972(v0, v1, v2 int32) {
 	var v3, v4, v5 int32
 	var v6 int64
 	var v7, v8 int32
@@ -33448,7 +34521,7 @@ func (m *Module) Mfn1944(v0, v1, v2 int32) {
 		v4 = t7
 		t9 := int32(load32(mem, uint64(uint32(v4))+56))
 		t10 := int32(load32(mem, uint64(uint32(v4))+60))
-		m.Mfn799(t8, t9+int32(8), t10)
+		m.Mfn811(t8, t9+int32(8), t10)
 		mem = m.Mmemory
 		{
 			t11 := int32(mem[uint64(uint32(v3))+31])
@@ -33480,7 +34553,7 @@ func (m *Module) Mfn1944(v0, v1, v2 int32) {
 			v5 = t21
 			t22 := int64(load64(mem, uint64(uint32(v1))))
 			v6 = t22
-			m.Mfn391(v3+int32(16), int32(0), int32(0))
+			m.Mfn403(v3+int32(16), int32(0), int32(0))
 			mem = m.Mmemory
 			t23 := int32(load32(mem, uint64(uint32(v3))+20))
 			v7 = t23
@@ -33490,10 +34563,10 @@ func (m *Module) Mfn1944(v0, v1, v2 int32) {
 			mem = m.Mmemory
 			v1 = t25
 			if v1 == 0 {
-				m.Mfn154(int32(8), int32(128))
+				m.Mfn155(int32(8), int32(128))
 				panic("wasm2go: unreachable")
 			}
-			m.Mfn3900(v3, v6, int64(0), int64(1000), int64(0))
+			m.Mfn3933(v3, v6, int64(0), int64(1000), int64(0))
 			mem = m.Mmemory
 			store32(mem, uint64(uint32(v1))+40, uint32(v8))
 			store32(mem, uint64(uint32(v1))+36, uint32(v4))
@@ -33544,11 +34617,11 @@ l1:
 	m.Mg0 = v3 + int32(96)
 	return
 l2:
-	m.Mfn182(v4, v5, int32(296852))
+	m.Mfn183(v4, v5, int32(297108))
 l4:
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn1946(v0 int32) int32 {
+func (m *Module) Mfn1974(v0 int32) int32 {
 	var v1, v2, v3, v4, v5, v6, v7 int32
 	v1 = int32(0)
 	mem := m.Mmemory
@@ -33660,7 +34733,7 @@ func (m *Module) Mfn1946(v0 int32) int32 {
 l0:
 	return v1
 }
-func (m *Module) Mfn1947(v0, v1 int32) {
+func (m *Module) Mfn1975(v0, v1 int32) {
 	var v2, v3, v4 int32
 	mem := m.Mmemory
 	{
@@ -33716,7 +34789,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+8, uint32(v1))
 	store64(mem, uint64(uint32(v0)), uint64(0x100000000))
 }
-func (m *Module) Mfn2131(v0, v1 int32) {
+func (m *Module) Mfn2160(v0, v1 int32) {
 	var v2, v3 int32
 	var v4 int64
 	var v5, v6, v7, v8, v9, v10, v11 int32
@@ -33732,7 +34805,7 @@ func (m *Module) Mfn2131(v0, v1 int32) {
 	store64(mem, uint64(uint32(v2))+32, uint64(200))
 	store64(mem, uint64(uint32(v2))+24, uint64(v4))
 	store32(mem, uint64(uint32(v2))+20, uint32(v2+int32(16)))
-	m.Mfn2133(v2+int32(8), v2+int32(24))
+	m.Mfn2162(v2+int32(8), v2+int32(24))
 	mem = m.Mmemory
 	{
 		t2 := int32(load32(mem, uint64(uint32(v2))+8))
@@ -33761,7 +34834,7 @@ func (m *Module) Mfn2131(v0, v1 int32) {
 			t10 := int32(load32(mem, uint64(uint32(v2))+44))
 			v3 = t10
 			if v3 == 0 {
-				m.Mfn564(int32(569772))
+				m.Mfn577(int32(570272))
 				panic("wasm2go: unreachable")
 			}
 			t11 := int32(uint32(v1) / uint32(v3))
@@ -33787,7 +34860,7 @@ func (m *Module) Mfn2131(v0, v1 int32) {
 			t16 := int32(load32(mem, uint64(uint32(v2))+56))
 			v7 = t16
 			if v7 == 0 {
-				m.Mfn564(int32(569772))
+				m.Mfn577(int32(570272))
 				panic("wasm2go: unreachable")
 			}
 			t17 := int32(uint32(v1) / uint32(v7))
@@ -33841,7 +34914,7 @@ func (m *Module) Mfn2131(v0, v1 int32) {
 				v3 = int32(1)
 			l13:
 				{
-					m.Mfn2133(v2, v9)
+					m.Mfn2162(v2, v9)
 					mem = m.Mmemory
 					t25 := int32(load32(mem, uint64(uint32(v2))))
 					if t25 == 0 {
@@ -33879,7 +34952,7 @@ func (m *Module) Mfn2131(v0, v1 int32) {
 							t34 := int32(load32(mem, uint64(uint32(v2))+96))
 							v6 = t34
 							if v6 == 0 {
-								m.Mfn564(int32(569772))
+								m.Mfn577(int32(570272))
 								panic("wasm2go: unreachable")
 							}
 							t35 := int32(uint32(v8) / uint32(v6))
@@ -33905,7 +34978,7 @@ func (m *Module) Mfn2131(v0, v1 int32) {
 							t40 := int32(load32(mem, uint64(uint32(v2))+108))
 							v10 = t40
 							if v10 == 0 {
-								m.Mfn564(int32(569772))
+								m.Mfn577(int32(570272))
 								panic("wasm2go: unreachable")
 							}
 							t41 := int32(uint32(v8) / uint32(v10))
@@ -33931,7 +35004,7 @@ func (m *Module) Mfn2131(v0, v1 int32) {
 						if v6 != 0 {
 							p48 = v6
 						}
-						m.Mfn161(t46, t47, p48, int32(4), int32(8))
+						m.Mfn162(t46, t47, p48, int32(4), int32(8))
 						mem = m.Mmemory
 						t49 := int32(load32(mem, uint64(uint32(v2))+64))
 						v8 = t49
@@ -33960,7 +35033,7 @@ l0:
 l14:
 	m.Mg0 = v2 + int32(112)
 }
-func (m *Module) Mfn2140(v0, v1 int32) {
+func (m *Module) Mfn2169(v0, v1 int32) {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -34022,261 +35095,6 @@ l2:
 	store32(mem, uint64(uint32(v0))+8, uint32(v6))
 	m.Mg0 = v2 + int32(16)
 }
-func (m *Module) Mfn2175(v0 int32) {
-	var v1, v2, v3 int32
-	t0 := m.Mg0
-	v1 = t0 - int32(48)
-	m.Mg0 = v1
-	mem := m.Mmemory
-	{
-		t1 := int32(load32(mem, uint64(uint32(i32(0)))+721836))
-		if uint32(t1) > uint32(3) {
-			goto l0
-		}
-		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721216))
-		v2 = t2
-		{
-			t3 := int32(mem[uint64(uint32(i32(0)))+721224])
-			v3 = t3
-			if uint32(v3) < uint32(3) {
-				goto l1
-			}
-			t4 := m.Mfn827(int32(721216))
-			mem = m.Mmemory
-			v3 = t4 & int32(255)
-		}
-	l1:
-		t5 := m.Mfn828(v2, v3)
-		mem = m.Mmemory
-		if t5 == 0 {
-			goto l0
-		}
-		store32(mem, uint64(uint32(v1))+16, uint32(1))
-		store32(mem, uint64(uint32(v1))+8, uint32(1))
-		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721216))
-		v3 = t6
-		store32(mem, uint64(uint32(v1))+28, uint32(295896))
-		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
-		store32(mem, uint64(uint32(v1))+32, uint32(136584))
-		store32(mem, uint64(uint32(v1))+44, uint32(7))
-		store32(mem, uint64(uint32(v1))+40, uint32(v0))
-		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
-		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
-		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
-		m.Mfn829(v3, v1+int32(8))
-		mem = m.Mmemory
-	}
-l0:
-	t7 := int32(load32(mem, uint64(uint32(v0))))
-	t8 := int32(load32(mem, uint64(uint32(v0+int32(4)))))
-	m.Mfn41(t7, t8, int32(1), int32(1))
-	m.Mg0 = v1 + int32(48)
-}
-func (m *Module) Mfn2188(v0, v1 int32) int32 {
-	t0 := int32(load32(m.Mmemory, uint64(uint32(v0))))
-	t1 := m.Mfn2179(t0, v1)
-	return t1
-}
-func (m *Module) Mfn2199(v0 int32) {
-	var v1, v2, v3 int32
-	t0 := m.Mg0
-	v1 = t0 - int32(48)
-	m.Mg0 = v1
-	mem := m.Mmemory
-	{
-		t1 := int32(load32(mem, uint64(uint32(i32(0)))+721836))
-		if uint32(t1) > uint32(3) {
-			goto l0
-		}
-		t2 := int32(load32(mem, uint64(uint32(i32(0)))+720876))
-		v2 = t2
-		{
-			t3 := int32(mem[uint64(uint32(i32(0)))+720884])
-			v3 = t3
-			if uint32(v3) < uint32(3) {
-				goto l1
-			}
-			t4 := m.Mfn827(int32(720876))
-			mem = m.Mmemory
-			v3 = t4 & int32(255)
-		}
-	l1:
-		t5 := m.Mfn828(v2, v3)
-		mem = m.Mmemory
-		if t5 == 0 {
-			goto l0
-		}
-		store32(mem, uint64(uint32(v1))+16, uint32(1))
-		store32(mem, uint64(uint32(v1))+8, uint32(1))
-		t6 := int32(load32(mem, uint64(uint32(i32(0)))+720876))
-		v3 = t6
-		store32(mem, uint64(uint32(v1))+28, uint32(295896))
-		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
-		store32(mem, uint64(uint32(v1))+32, uint32(136584))
-		store32(mem, uint64(uint32(v1))+44, uint32(7))
-		store32(mem, uint64(uint32(v1))+40, uint32(v0))
-		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
-		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
-		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
-		m.Mfn829(v3, v1+int32(8))
-		mem = m.Mmemory
-	}
-l0:
-	t7 := int32(load32(mem, uint64(uint32(v0))))
-	t8 := int32(load32(mem, uint64(uint32(v0+int32(4)))))
-	m.Mfn41(t7, t8, int32(1), int32(1))
-	m.Mg0 = v1 + int32(48)
-}
-func (m *Module) Mfn2200(v0 int32) {
-	var v1, v2, v3 int32
-	t0 := m.Mg0
-	v1 = t0 - int32(48)
-	m.Mg0 = v1
-	mem := m.Mmemory
-	{
-		t1 := int32(load32(mem, uint64(uint32(i32(0)))+721836))
-		if uint32(t1) > uint32(3) {
-			goto l0
-		}
-		t2 := int32(load32(mem, uint64(uint32(i32(0)))+720864))
-		v2 = t2
-		{
-			t3 := int32(mem[uint64(uint32(i32(0)))+720872])
-			v3 = t3
-			if uint32(v3) < uint32(3) {
-				goto l1
-			}
-			t4 := m.Mfn827(int32(720864))
-			mem = m.Mmemory
-			v3 = t4 & int32(255)
-		}
-	l1:
-		t5 := m.Mfn828(v2, v3)
-		mem = m.Mmemory
-		if t5 == 0 {
-			goto l0
-		}
-		store32(mem, uint64(uint32(v1))+16, uint32(1))
-		store32(mem, uint64(uint32(v1))+8, uint32(1))
-		t6 := int32(load32(mem, uint64(uint32(i32(0)))+720864))
-		v3 = t6
-		store32(mem, uint64(uint32(v1))+28, uint32(295896))
-		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
-		store32(mem, uint64(uint32(v1))+32, uint32(136584))
-		store32(mem, uint64(uint32(v1))+44, uint32(7))
-		store32(mem, uint64(uint32(v1))+40, uint32(v0))
-		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
-		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
-		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
-		m.Mfn829(v3, v1+int32(8))
-		mem = m.Mmemory
-	}
-l0:
-	t7 := int32(load32(mem, uint64(uint32(v0))))
-	t8 := int32(load32(mem, uint64(uint32(v0+int32(4)))))
-	m.Mfn41(t7, t8, int32(1), int32(1))
-	m.Mg0 = v1 + int32(48)
-}
-func (m *Module) Mfn2201(v0 int32) {
-	var v1, v2, v3 int32
-	t0 := m.Mg0
-	v1 = t0 - int32(48)
-	m.Mg0 = v1
-	mem := m.Mmemory
-	{
-		t1 := int32(load32(mem, uint64(uint32(i32(0)))+721836))
-		if uint32(t1) > uint32(1) {
-			goto l0
-		}
-		t2 := int32(load32(mem, uint64(uint32(i32(0)))+720936))
-		v2 = t2
-		{
-			t3 := int32(mem[uint64(uint32(i32(0)))+720944])
-			v3 = t3
-			if uint32(v3) < uint32(3) {
-				goto l1
-			}
-			t4 := m.Mfn827(int32(720936))
-			mem = m.Mmemory
-			v3 = t4 & int32(255)
-		}
-	l1:
-		t5 := m.Mfn828(v2, v3)
-		mem = m.Mmemory
-		if t5 == 0 {
-			goto l0
-		}
-		store32(mem, uint64(uint32(v1))+16, uint32(1))
-		store32(mem, uint64(uint32(v1))+8, uint32(1))
-		t6 := int32(load32(mem, uint64(uint32(i32(0)))+720936))
-		v3 = t6
-		store32(mem, uint64(uint32(v1))+28, uint32(295896))
-		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
-		store32(mem, uint64(uint32(v1))+32, uint32(136584))
-		store32(mem, uint64(uint32(v1))+44, uint32(7))
-		store32(mem, uint64(uint32(v1))+40, uint32(v0))
-		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
-		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
-		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
-		m.Mfn829(v3, v1+int32(8))
-		mem = m.Mmemory
-	}
-l0:
-	t7 := int32(load32(mem, uint64(uint32(v0))))
-	t8 := int32(load32(mem, uint64(uint32(v0+int32(4)))))
-	m.Mfn41(t7, t8, int32(1), int32(1))
-	m.Mg0 = v1 + int32(48)
-}
-func (m *Module) Mfn2202(v0 int32) {
-	var v1, v2, v3 int32
-	t0 := m.Mg0
-	v1 = t0 - int32(48)
-	m.Mg0 = v1
-	mem := m.Mmemory
-	{
-		t1 := int32(load32(mem, uint64(uint32(i32(0)))+721836))
-		if uint32(t1) > uint32(2) {
-			goto l0
-		}
-		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721188))
-		v2 = t2
-		{
-			t3 := int32(mem[uint64(uint32(i32(0)))+721196])
-			v3 = t3
-			if uint32(v3) < uint32(3) {
-				goto l1
-			}
-			t4 := m.Mfn827(int32(721188))
-			mem = m.Mmemory
-			v3 = t4 & int32(255)
-		}
-	l1:
-		t5 := m.Mfn828(v2, v3)
-		mem = m.Mmemory
-		if t5 == 0 {
-			goto l0
-		}
-		store32(mem, uint64(uint32(v1))+16, uint32(1))
-		store32(mem, uint64(uint32(v1))+8, uint32(1))
-		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721188))
-		v3 = t6
-		store32(mem, uint64(uint32(v1))+28, uint32(295896))
-		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
-		store32(mem, uint64(uint32(v1))+32, uint32(136584))
-		store32(mem, uint64(uint32(v1))+44, uint32(7))
-		store32(mem, uint64(uint32(v1))+40, uint32(v0))
-		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
-		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
-		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
-		m.Mfn829(v3, v1+int32(8))
-		mem = m.Mmemory
-	}
-l0:
-	t7 := int32(load32(mem, uint64(uint32(v0))))
-	t8 := int32(load32(mem, uint64(uint32(v0+int32(4)))))
-	m.Mfn41(t7, t8, int32(1), int32(1))
-	m.Mg0 = v1 + int32(48)
-}
 func (m *Module) Mfn2204(v0 int32) {
 	var v1, v2, v3 int32
 	t0 := m.Mg0
@@ -34284,83 +35102,33 @@ func (m *Module) Mfn2204(v0 int32) {
 	m.Mg0 = v1
 	mem := m.Mmemory
 	{
-		t1 := int32(load32(mem, uint64(uint32(i32(0)))+721836))
-		if uint32(t1) > uint32(1) {
-			goto l0
-		}
-		t2 := int32(load32(mem, uint64(uint32(i32(0)))+720996))
-		v2 = t2
-		{
-			t3 := int32(mem[uint64(uint32(i32(0)))+721004])
-			v3 = t3
-			if uint32(v3) < uint32(3) {
-				goto l1
-			}
-			t4 := m.Mfn827(int32(720996))
-			mem = m.Mmemory
-			v3 = t4 & int32(255)
-		}
-	l1:
-		t5 := m.Mfn828(v2, v3)
-		mem = m.Mmemory
-		if t5 == 0 {
-			goto l0
-		}
-		store32(mem, uint64(uint32(v1))+16, uint32(1))
-		store32(mem, uint64(uint32(v1))+8, uint32(1))
-		t6 := int32(load32(mem, uint64(uint32(i32(0)))+720996))
-		v3 = t6
-		store32(mem, uint64(uint32(v1))+28, uint32(295896))
-		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
-		store32(mem, uint64(uint32(v1))+32, uint32(136584))
-		store32(mem, uint64(uint32(v1))+44, uint32(7))
-		store32(mem, uint64(uint32(v1))+40, uint32(v0))
-		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
-		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
-		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
-		m.Mfn829(v3, v1+int32(8))
-		mem = m.Mmemory
-	}
-l0:
-	t7 := int32(load32(mem, uint64(uint32(v0))))
-	t8 := int32(load32(mem, uint64(uint32(v0+int32(4)))))
-	m.Mfn41(t7, t8, int32(1), int32(1))
-	m.Mg0 = v1 + int32(48)
-}
-func (m *Module) Mfn2205(v0 int32) {
-	var v1, v2, v3 int32
-	t0 := m.Mg0
-	v1 = t0 - int32(48)
-	m.Mg0 = v1
-	mem := m.Mmemory
-	{
-		t1 := int32(load32(mem, uint64(uint32(i32(0)))+721836))
+		t1 := int32(load32(mem, uint64(uint32(i32(0)))+722332))
 		if uint32(t1) > uint32(3) {
 			goto l0
 		}
-		t2 := int32(load32(mem, uint64(uint32(i32(0)))+720984))
+		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721720))
 		v2 = t2
 		{
-			t3 := int32(mem[uint64(uint32(i32(0)))+720992])
+			t3 := int32(mem[uint64(uint32(i32(0)))+721728])
 			v3 = t3
 			if uint32(v3) < uint32(3) {
 				goto l1
 			}
-			t4 := m.Mfn827(int32(720984))
+			t4 := m.Mfn839(int32(721720))
 			mem = m.Mmemory
 			v3 = t4 & int32(255)
 		}
 	l1:
-		t5 := m.Mfn828(v2, v3)
+		t5 := m.Mfn840(v2, v3)
 		mem = m.Mmemory
 		if t5 == 0 {
 			goto l0
 		}
 		store32(mem, uint64(uint32(v1))+16, uint32(1))
 		store32(mem, uint64(uint32(v1))+8, uint32(1))
-		t6 := int32(load32(mem, uint64(uint32(i32(0)))+720984))
+		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721720))
 		v3 = t6
-		store32(mem, uint64(uint32(v1))+28, uint32(295896))
+		store32(mem, uint64(uint32(v1))+28, uint32(296152))
 		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
 		store32(mem, uint64(uint32(v1))+32, uint32(136584))
 		store32(mem, uint64(uint32(v1))+44, uint32(7))
@@ -34368,207 +35136,7 @@ func (m *Module) Mfn2205(v0 int32) {
 		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
 		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
 		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
-		m.Mfn829(v3, v1+int32(8))
-		mem = m.Mmemory
-	}
-l0:
-	t7 := int32(load32(mem, uint64(uint32(v0))))
-	t8 := int32(load32(mem, uint64(uint32(v0+int32(4)))))
-	m.Mfn41(t7, t8, int32(1), int32(1))
-	m.Mg0 = v1 + int32(48)
-}
-func (m *Module) Mfn2207(v0 int32) {
-	var v1, v2, v3 int32
-	t0 := m.Mg0
-	v1 = t0 - int32(48)
-	m.Mg0 = v1
-	mem := m.Mmemory
-	{
-		t1 := int32(load32(mem, uint64(uint32(i32(0)))+721836))
-		if uint32(t1) > uint32(3) {
-			goto l0
-		}
-		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721116))
-		v2 = t2
-		{
-			t3 := int32(mem[uint64(uint32(i32(0)))+721124])
-			v3 = t3
-			if uint32(v3) < uint32(3) {
-				goto l1
-			}
-			t4 := m.Mfn827(int32(721116))
-			mem = m.Mmemory
-			v3 = t4 & int32(255)
-		}
-	l1:
-		t5 := m.Mfn828(v2, v3)
-		mem = m.Mmemory
-		if t5 == 0 {
-			goto l0
-		}
-		store32(mem, uint64(uint32(v1))+16, uint32(1))
-		store32(mem, uint64(uint32(v1))+8, uint32(1))
-		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721116))
-		v3 = t6
-		store32(mem, uint64(uint32(v1))+28, uint32(295896))
-		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
-		store32(mem, uint64(uint32(v1))+32, uint32(136584))
-		store32(mem, uint64(uint32(v1))+44, uint32(7))
-		store32(mem, uint64(uint32(v1))+40, uint32(v0))
-		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
-		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
-		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
-		m.Mfn829(v3, v1+int32(8))
-		mem = m.Mmemory
-	}
-l0:
-	t7 := int32(load32(mem, uint64(uint32(v0))))
-	t8 := int32(load32(mem, uint64(uint32(v0+int32(4)))))
-	m.Mfn41(t7, t8, int32(1), int32(1))
-	m.Mg0 = v1 + int32(48)
-}
-func (m *Module) Mfn2208(v0 int32) {
-	var v1, v2, v3 int32
-	t0 := m.Mg0
-	v1 = t0 - int32(48)
-	m.Mg0 = v1
-	mem := m.Mmemory
-	{
-		t1 := int32(load32(mem, uint64(uint32(i32(0)))+721836))
-		if uint32(t1) > uint32(3) {
-			goto l0
-		}
-		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721128))
-		v2 = t2
-		{
-			t3 := int32(mem[uint64(uint32(i32(0)))+721136])
-			v3 = t3
-			if uint32(v3) < uint32(3) {
-				goto l1
-			}
-			t4 := m.Mfn827(int32(721128))
-			mem = m.Mmemory
-			v3 = t4 & int32(255)
-		}
-	l1:
-		t5 := m.Mfn828(v2, v3)
-		mem = m.Mmemory
-		if t5 == 0 {
-			goto l0
-		}
-		store32(mem, uint64(uint32(v1))+16, uint32(1))
-		store32(mem, uint64(uint32(v1))+8, uint32(1))
-		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721128))
-		v3 = t6
-		store32(mem, uint64(uint32(v1))+28, uint32(295896))
-		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
-		store32(mem, uint64(uint32(v1))+32, uint32(136584))
-		store32(mem, uint64(uint32(v1))+44, uint32(7))
-		store32(mem, uint64(uint32(v1))+40, uint32(v0))
-		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
-		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
-		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
-		m.Mfn829(v3, v1+int32(8))
-		mem = m.Mmemory
-	}
-l0:
-	t7 := int32(load32(mem, uint64(uint32(v0))))
-	t8 := int32(load32(mem, uint64(uint32(v0+int32(4)))))
-	m.Mfn41(t7, t8, int32(1), int32(1))
-	m.Mg0 = v1 + int32(48)
-}
-func (m *Module) Mfn2213(v0 int32) {
-	var v1, v2, v3 int32
-	t0 := m.Mg0
-	v1 = t0 - int32(48)
-	m.Mg0 = v1
-	mem := m.Mmemory
-	{
-		t1 := int32(load32(mem, uint64(uint32(i32(0)))+721836))
-		if uint32(t1) > uint32(3) {
-			goto l0
-		}
-		t2 := int32(load32(mem, uint64(uint32(i32(0)))+720816))
-		v2 = t2
-		{
-			t3 := int32(mem[uint64(uint32(i32(0)))+720824])
-			v3 = t3
-			if uint32(v3) < uint32(3) {
-				goto l1
-			}
-			t4 := m.Mfn827(int32(720816))
-			mem = m.Mmemory
-			v3 = t4 & int32(255)
-		}
-	l1:
-		t5 := m.Mfn828(v2, v3)
-		mem = m.Mmemory
-		if t5 == 0 {
-			goto l0
-		}
-		store32(mem, uint64(uint32(v1))+16, uint32(1))
-		store32(mem, uint64(uint32(v1))+8, uint32(1))
-		t6 := int32(load32(mem, uint64(uint32(i32(0)))+720816))
-		v3 = t6
-		store32(mem, uint64(uint32(v1))+28, uint32(295896))
-		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
-		store32(mem, uint64(uint32(v1))+32, uint32(136584))
-		store32(mem, uint64(uint32(v1))+44, uint32(7))
-		store32(mem, uint64(uint32(v1))+40, uint32(v0))
-		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
-		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
-		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
-		m.Mfn829(v3, v1+int32(8))
-		mem = m.Mmemory
-	}
-l0:
-	t7 := int32(load32(mem, uint64(uint32(v0))))
-	t8 := int32(load32(mem, uint64(uint32(v0+int32(4)))))
-	m.Mfn41(t7, t8, int32(1), int32(1))
-	m.Mg0 = v1 + int32(48)
-}
-func (m *Module) Mfn2214(v0 int32) {
-	var v1, v2, v3 int32
-	t0 := m.Mg0
-	v1 = t0 - int32(48)
-	m.Mg0 = v1
-	mem := m.Mmemory
-	{
-		t1 := int32(load32(mem, uint64(uint32(i32(0)))+721836))
-		if uint32(t1) > uint32(1) {
-			goto l0
-		}
-		t2 := int32(load32(mem, uint64(uint32(i32(0)))+720828))
-		v2 = t2
-		{
-			t3 := int32(mem[uint64(uint32(i32(0)))+720836])
-			v3 = t3
-			if uint32(v3) < uint32(3) {
-				goto l1
-			}
-			t4 := m.Mfn827(int32(720828))
-			mem = m.Mmemory
-			v3 = t4 & int32(255)
-		}
-	l1:
-		t5 := m.Mfn828(v2, v3)
-		mem = m.Mmemory
-		if t5 == 0 {
-			goto l0
-		}
-		store32(mem, uint64(uint32(v1))+16, uint32(1))
-		store32(mem, uint64(uint32(v1))+8, uint32(1))
-		t6 := int32(load32(mem, uint64(uint32(i32(0)))+720828))
-		v3 = t6
-		store32(mem, uint64(uint32(v1))+28, uint32(295896))
-		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
-		store32(mem, uint64(uint32(v1))+32, uint32(136584))
-		store32(mem, uint64(uint32(v1))+44, uint32(7))
-		store32(mem, uint64(uint32(v1))+40, uint32(v0))
-		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
-		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
-		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
-		m.Mfn829(v3, v1+int32(8))
+		m.Mfn841(v3, v1+int32(8))
 		mem = m.Mmemory
 	}
 l0:
@@ -34578,47 +35146,552 @@ l0:
 	m.Mg0 = v1 + int32(48)
 }
 func (m *Module) Mfn2217(v0, v1 int32) int32 {
+	t0 := int32(load32(m.Mmemory, uint64(uint32(v0))))
+	t1 := m.Mfn2208(t0, v1)
+	return t1
+}
+func (m *Module) Mfn2228(v0 int32) {
+	var v1, v2, v3 int32
+	t0 := m.Mg0
+	v1 = t0 - int32(48)
+	m.Mg0 = v1
+	mem := m.Mmemory
+	{
+		t1 := int32(load32(mem, uint64(uint32(i32(0)))+722332))
+		if uint32(t1) > uint32(3) {
+			goto l0
+		}
+		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721404))
+		v2 = t2
+		{
+			t3 := int32(mem[uint64(uint32(i32(0)))+721412])
+			v3 = t3
+			if uint32(v3) < uint32(3) {
+				goto l1
+			}
+			t4 := m.Mfn839(int32(721404))
+			mem = m.Mmemory
+			v3 = t4 & int32(255)
+		}
+	l1:
+		t5 := m.Mfn840(v2, v3)
+		mem = m.Mmemory
+		if t5 == 0 {
+			goto l0
+		}
+		store32(mem, uint64(uint32(v1))+16, uint32(1))
+		store32(mem, uint64(uint32(v1))+8, uint32(1))
+		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721404))
+		v3 = t6
+		store32(mem, uint64(uint32(v1))+28, uint32(296152))
+		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
+		store32(mem, uint64(uint32(v1))+32, uint32(136584))
+		store32(mem, uint64(uint32(v1))+44, uint32(7))
+		store32(mem, uint64(uint32(v1))+40, uint32(v0))
+		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
+		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
+		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
+		m.Mfn841(v3, v1+int32(8))
+		mem = m.Mmemory
+	}
+l0:
+	t7 := int32(load32(mem, uint64(uint32(v0))))
+	t8 := int32(load32(mem, uint64(uint32(v0+int32(4)))))
+	m.Mfn41(t7, t8, int32(1), int32(1))
+	m.Mg0 = v1 + int32(48)
+}
+func (m *Module) Mfn2229(v0 int32) {
+	var v1, v2, v3 int32
+	t0 := m.Mg0
+	v1 = t0 - int32(48)
+	m.Mg0 = v1
+	mem := m.Mmemory
+	{
+		t1 := int32(load32(mem, uint64(uint32(i32(0)))+722332))
+		if uint32(t1) > uint32(3) {
+			goto l0
+		}
+		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721392))
+		v2 = t2
+		{
+			t3 := int32(mem[uint64(uint32(i32(0)))+721400])
+			v3 = t3
+			if uint32(v3) < uint32(3) {
+				goto l1
+			}
+			t4 := m.Mfn839(int32(721392))
+			mem = m.Mmemory
+			v3 = t4 & int32(255)
+		}
+	l1:
+		t5 := m.Mfn840(v2, v3)
+		mem = m.Mmemory
+		if t5 == 0 {
+			goto l0
+		}
+		store32(mem, uint64(uint32(v1))+16, uint32(1))
+		store32(mem, uint64(uint32(v1))+8, uint32(1))
+		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721392))
+		v3 = t6
+		store32(mem, uint64(uint32(v1))+28, uint32(296152))
+		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
+		store32(mem, uint64(uint32(v1))+32, uint32(136584))
+		store32(mem, uint64(uint32(v1))+44, uint32(7))
+		store32(mem, uint64(uint32(v1))+40, uint32(v0))
+		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
+		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
+		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
+		m.Mfn841(v3, v1+int32(8))
+		mem = m.Mmemory
+	}
+l0:
+	t7 := int32(load32(mem, uint64(uint32(v0))))
+	t8 := int32(load32(mem, uint64(uint32(v0+int32(4)))))
+	m.Mfn41(t7, t8, int32(1), int32(1))
+	m.Mg0 = v1 + int32(48)
+}
+func (m *Module) Mfn2230(v0 int32) {
+	var v1, v2, v3 int32
+	t0 := m.Mg0
+	v1 = t0 - int32(48)
+	m.Mg0 = v1
+	mem := m.Mmemory
+	{
+		t1 := int32(load32(mem, uint64(uint32(i32(0)))+722332))
+		if uint32(t1) > uint32(1) {
+			goto l0
+		}
+		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721464))
+		v2 = t2
+		{
+			t3 := int32(mem[uint64(uint32(i32(0)))+721472])
+			v3 = t3
+			if uint32(v3) < uint32(3) {
+				goto l1
+			}
+			t4 := m.Mfn839(int32(721464))
+			mem = m.Mmemory
+			v3 = t4 & int32(255)
+		}
+	l1:
+		t5 := m.Mfn840(v2, v3)
+		mem = m.Mmemory
+		if t5 == 0 {
+			goto l0
+		}
+		store32(mem, uint64(uint32(v1))+16, uint32(1))
+		store32(mem, uint64(uint32(v1))+8, uint32(1))
+		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721464))
+		v3 = t6
+		store32(mem, uint64(uint32(v1))+28, uint32(296152))
+		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
+		store32(mem, uint64(uint32(v1))+32, uint32(136584))
+		store32(mem, uint64(uint32(v1))+44, uint32(7))
+		store32(mem, uint64(uint32(v1))+40, uint32(v0))
+		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
+		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
+		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
+		m.Mfn841(v3, v1+int32(8))
+		mem = m.Mmemory
+	}
+l0:
+	t7 := int32(load32(mem, uint64(uint32(v0))))
+	t8 := int32(load32(mem, uint64(uint32(v0+int32(4)))))
+	m.Mfn41(t7, t8, int32(1), int32(1))
+	m.Mg0 = v1 + int32(48)
+}
+func (m *Module) Mfn2231(v0 int32) {
+	var v1, v2, v3 int32
+	t0 := m.Mg0
+	v1 = t0 - int32(48)
+	m.Mg0 = v1
+	mem := m.Mmemory
+	{
+		t1 := int32(load32(mem, uint64(uint32(i32(0)))+722332))
+		if uint32(t1) > uint32(2) {
+			goto l0
+		}
+		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721692))
+		v2 = t2
+		{
+			t3 := int32(mem[uint64(uint32(i32(0)))+721700])
+			v3 = t3
+			if uint32(v3) < uint32(3) {
+				goto l1
+			}
+			t4 := m.Mfn839(int32(721692))
+			mem = m.Mmemory
+			v3 = t4 & int32(255)
+		}
+	l1:
+		t5 := m.Mfn840(v2, v3)
+		mem = m.Mmemory
+		if t5 == 0 {
+			goto l0
+		}
+		store32(mem, uint64(uint32(v1))+16, uint32(1))
+		store32(mem, uint64(uint32(v1))+8, uint32(1))
+		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721692))
+		v3 = t6
+		store32(mem, uint64(uint32(v1))+28, uint32(296152))
+		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
+		store32(mem, uint64(uint32(v1))+32, uint32(136584))
+		store32(mem, uint64(uint32(v1))+44, uint32(7))
+		store32(mem, uint64(uint32(v1))+40, uint32(v0))
+		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
+		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
+		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
+		m.Mfn841(v3, v1+int32(8))
+		mem = m.Mmemory
+	}
+l0:
+	t7 := int32(load32(mem, uint64(uint32(v0))))
+	t8 := int32(load32(mem, uint64(uint32(v0+int32(4)))))
+	m.Mfn41(t7, t8, int32(1), int32(1))
+	m.Mg0 = v1 + int32(48)
+}
+func (m *Module) Mfn2233(v0 int32) {
+	var v1, v2, v3 int32
+	t0 := m.Mg0
+	v1 = t0 - int32(48)
+	m.Mg0 = v1
+	mem := m.Mmemory
+	{
+		t1 := int32(load32(mem, uint64(uint32(i32(0)))+722332))
+		if uint32(t1) > uint32(1) {
+			goto l0
+		}
+		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721500))
+		v2 = t2
+		{
+			t3 := int32(mem[uint64(uint32(i32(0)))+721508])
+			v3 = t3
+			if uint32(v3) < uint32(3) {
+				goto l1
+			}
+			t4 := m.Mfn839(int32(721500))
+			mem = m.Mmemory
+			v3 = t4 & int32(255)
+		}
+	l1:
+		t5 := m.Mfn840(v2, v3)
+		mem = m.Mmemory
+		if t5 == 0 {
+			goto l0
+		}
+		store32(mem, uint64(uint32(v1))+16, uint32(1))
+		store32(mem, uint64(uint32(v1))+8, uint32(1))
+		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721500))
+		v3 = t6
+		store32(mem, uint64(uint32(v1))+28, uint32(296152))
+		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
+		store32(mem, uint64(uint32(v1))+32, uint32(136584))
+		store32(mem, uint64(uint32(v1))+44, uint32(7))
+		store32(mem, uint64(uint32(v1))+40, uint32(v0))
+		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
+		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
+		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
+		m.Mfn841(v3, v1+int32(8))
+		mem = m.Mmemory
+	}
+l0:
+	t7 := int32(load32(mem, uint64(uint32(v0))))
+	t8 := int32(load32(mem, uint64(uint32(v0+int32(4)))))
+	m.Mfn41(t7, t8, int32(1), int32(1))
+	m.Mg0 = v1 + int32(48)
+}
+func (m *Module) Mfn2234(v0 int32) {
+	var v1, v2, v3 int32
+	t0 := m.Mg0
+	v1 = t0 - int32(48)
+	m.Mg0 = v1
+	mem := m.Mmemory
+	{
+		t1 := int32(load32(mem, uint64(uint32(i32(0)))+722332))
+		if uint32(t1) > uint32(3) {
+			goto l0
+		}
+		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721488))
+		v2 = t2
+		{
+			t3 := int32(mem[uint64(uint32(i32(0)))+721496])
+			v3 = t3
+			if uint32(v3) < uint32(3) {
+				goto l1
+			}
+			t4 := m.Mfn839(int32(721488))
+			mem = m.Mmemory
+			v3 = t4 & int32(255)
+		}
+	l1:
+		t5 := m.Mfn840(v2, v3)
+		mem = m.Mmemory
+		if t5 == 0 {
+			goto l0
+		}
+		store32(mem, uint64(uint32(v1))+16, uint32(1))
+		store32(mem, uint64(uint32(v1))+8, uint32(1))
+		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721488))
+		v3 = t6
+		store32(mem, uint64(uint32(v1))+28, uint32(296152))
+		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
+		store32(mem, uint64(uint32(v1))+32, uint32(136584))
+		store32(mem, uint64(uint32(v1))+44, uint32(7))
+		store32(mem, uint64(uint32(v1))+40, uint32(v0))
+		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
+		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
+		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
+		m.Mfn841(v3, v1+int32(8))
+		mem = m.Mmemory
+	}
+l0:
+	t7 := int32(load32(mem, uint64(uint32(v0))))
+	t8 := int32(load32(mem, uint64(uint32(v0+int32(4)))))
+	m.Mfn41(t7, t8, int32(1), int32(1))
+	m.Mg0 = v1 + int32(48)
+}
+func (m *Module) Mfn2236(v0 int32) {
+	var v1, v2, v3 int32
+	t0 := m.Mg0
+	v1 = t0 - int32(48)
+	m.Mg0 = v1
+	mem := m.Mmemory
+	{
+		t1 := int32(load32(mem, uint64(uint32(i32(0)))+722332))
+		if uint32(t1) > uint32(3) {
+			goto l0
+		}
+		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721620))
+		v2 = t2
+		{
+			t3 := int32(mem[uint64(uint32(i32(0)))+721628])
+			v3 = t3
+			if uint32(v3) < uint32(3) {
+				goto l1
+			}
+			t4 := m.Mfn839(int32(721620))
+			mem = m.Mmemory
+			v3 = t4 & int32(255)
+		}
+	l1:
+		t5 := m.Mfn840(v2, v3)
+		mem = m.Mmemory
+		if t5 == 0 {
+			goto l0
+		}
+		store32(mem, uint64(uint32(v1))+16, uint32(1))
+		store32(mem, uint64(uint32(v1))+8, uint32(1))
+		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721620))
+		v3 = t6
+		store32(mem, uint64(uint32(v1))+28, uint32(296152))
+		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
+		store32(mem, uint64(uint32(v1))+32, uint32(136584))
+		store32(mem, uint64(uint32(v1))+44, uint32(7))
+		store32(mem, uint64(uint32(v1))+40, uint32(v0))
+		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
+		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
+		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
+		m.Mfn841(v3, v1+int32(8))
+		mem = m.Mmemory
+	}
+l0:
+	t7 := int32(load32(mem, uint64(uint32(v0))))
+	t8 := int32(load32(mem, uint64(uint32(v0+int32(4)))))
+	m.Mfn41(t7, t8, int32(1), int32(1))
+	m.Mg0 = v1 + int32(48)
+}
+func (m *Module) Mfn2237(v0 int32) {
+	var v1, v2, v3 int32
+	t0 := m.Mg0
+	v1 = t0 - int32(48)
+	m.Mg0 = v1
+	mem := m.Mmemory
+	{
+		t1 := int32(load32(mem, uint64(uint32(i32(0)))+722332))
+		if uint32(t1) > uint32(3) {
+			goto l0
+		}
+		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721632))
+		v2 = t2
+		{
+			t3 := int32(mem[uint64(uint32(i32(0)))+721640])
+			v3 = t3
+			if uint32(v3) < uint32(3) {
+				goto l1
+			}
+			t4 := m.Mfn839(int32(721632))
+			mem = m.Mmemory
+			v3 = t4 & int32(255)
+		}
+	l1:
+		t5 := m.Mfn840(v2, v3)
+		mem = m.Mmemory
+		if t5 == 0 {
+			goto l0
+		}
+		store32(mem, uint64(uint32(v1))+16, uint32(1))
+		store32(mem, uint64(uint32(v1))+8, uint32(1))
+		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721632))
+		v3 = t6
+		store32(mem, uint64(uint32(v1))+28, uint32(296152))
+		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
+		store32(mem, uint64(uint32(v1))+32, uint32(136584))
+		store32(mem, uint64(uint32(v1))+44, uint32(7))
+		store32(mem, uint64(uint32(v1))+40, uint32(v0))
+		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
+		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
+		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
+		m.Mfn841(v3, v1+int32(8))
+		mem = m.Mmemory
+	}
+l0:
+	t7 := int32(load32(mem, uint64(uint32(v0))))
+	t8 := int32(load32(mem, uint64(uint32(v0+int32(4)))))
+	m.Mfn41(t7, t8, int32(1), int32(1))
+	m.Mg0 = v1 + int32(48)
+}
+func (m *Module) Mfn2242(v0 int32) {
+	var v1, v2, v3 int32
+	t0 := m.Mg0
+	v1 = t0 - int32(48)
+	m.Mg0 = v1
+	mem := m.Mmemory
+	{
+		t1 := int32(load32(mem, uint64(uint32(i32(0)))+722332))
+		if uint32(t1) > uint32(3) {
+			goto l0
+		}
+		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721344))
+		v2 = t2
+		{
+			t3 := int32(mem[uint64(uint32(i32(0)))+721352])
+			v3 = t3
+			if uint32(v3) < uint32(3) {
+				goto l1
+			}
+			t4 := m.Mfn839(int32(721344))
+			mem = m.Mmemory
+			v3 = t4 & int32(255)
+		}
+	l1:
+		t5 := m.Mfn840(v2, v3)
+		mem = m.Mmemory
+		if t5 == 0 {
+			goto l0
+		}
+		store32(mem, uint64(uint32(v1))+16, uint32(1))
+		store32(mem, uint64(uint32(v1))+8, uint32(1))
+		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721344))
+		v3 = t6
+		store32(mem, uint64(uint32(v1))+28, uint32(296152))
+		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
+		store32(mem, uint64(uint32(v1))+32, uint32(136584))
+		store32(mem, uint64(uint32(v1))+44, uint32(7))
+		store32(mem, uint64(uint32(v1))+40, uint32(v0))
+		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
+		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
+		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
+		m.Mfn841(v3, v1+int32(8))
+		mem = m.Mmemory
+	}
+l0:
+	t7 := int32(load32(mem, uint64(uint32(v0))))
+	t8 := int32(load32(mem, uint64(uint32(v0+int32(4)))))
+	m.Mfn41(t7, t8, int32(1), int32(1))
+	m.Mg0 = v1 + int32(48)
+}
+func (m *Module) Mfn2243(v0 int32) {
+	var v1, v2, v3 int32
+	t0 := m.Mg0
+	v1 = t0 - int32(48)
+	m.Mg0 = v1
+	mem := m.Mmemory
+	{
+		t1 := int32(load32(mem, uint64(uint32(i32(0)))+722332))
+		if uint32(t1) > uint32(1) {
+			goto l0
+		}
+		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721356))
+		v2 = t2
+		{
+			t3 := int32(mem[uint64(uint32(i32(0)))+721364])
+			v3 = t3
+			if uint32(v3) < uint32(3) {
+				goto l1
+			}
+			t4 := m.Mfn839(int32(721356))
+			mem = m.Mmemory
+			v3 = t4 & int32(255)
+		}
+	l1:
+		t5 := m.Mfn840(v2, v3)
+		mem = m.Mmemory
+		if t5 == 0 {
+			goto l0
+		}
+		store32(mem, uint64(uint32(v1))+16, uint32(1))
+		store32(mem, uint64(uint32(v1))+8, uint32(1))
+		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721356))
+		v3 = t6
+		store32(mem, uint64(uint32(v1))+28, uint32(296152))
+		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
+		store32(mem, uint64(uint32(v1))+32, uint32(136584))
+		store32(mem, uint64(uint32(v1))+44, uint32(7))
+		store32(mem, uint64(uint32(v1))+40, uint32(v0))
+		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
+		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
+		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
+		m.Mfn841(v3, v1+int32(8))
+		mem = m.Mmemory
+	}
+l0:
+	t7 := int32(load32(mem, uint64(uint32(v0))))
+	t8 := int32(load32(mem, uint64(uint32(v0+int32(4)))))
+	m.Mfn41(t7, t8, int32(1), int32(1))
+	m.Mg0 = v1 + int32(48)
+}
+func (m *Module) Mfn2246(v0, v1 int32) int32 {
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	t1 := int32(load32(mem, uint64(uint32(v1))))
 	t2 := int32(load32(mem, uint64(uint32(v1))+4))
-	t3 := m.Mfn2221(t0, t1, t2)
+	t3 := m.Mfn2250(t0, t1, t2)
 	return t3
 }
-func (m *Module) Mfn2248(v0 int32) {
+func (m *Module) Mfn2277(v0 int32) {
 	var v1, v2, v3 int32
 	t0 := m.Mg0
 	v1 = t0 - int32(48)
 	m.Mg0 = v1
 	mem := m.Mmemory
 	{
-		t1 := int32(load32(mem, uint64(uint32(i32(0)))+721836))
+		t1 := int32(load32(mem, uint64(uint32(i32(0)))+722332))
 		if uint32(t1) > uint32(3) {
 			goto l0
 		}
-		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721068))
+		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721572))
 		v2 = t2
 		{
-			t3 := int32(mem[uint64(uint32(i32(0)))+721076])
+			t3 := int32(mem[uint64(uint32(i32(0)))+721580])
 			v3 = t3
 			if uint32(v3) < uint32(3) {
 				goto l1
 			}
-			t4 := m.Mfn827(int32(721068))
+			t4 := m.Mfn839(int32(721572))
 			mem = m.Mmemory
 			v3 = t4 & int32(255)
 		}
 	l1:
-		t5 := m.Mfn828(v2, v3)
+		t5 := m.Mfn840(v2, v3)
 		mem = m.Mmemory
 		if t5 == 0 {
 			goto l0
 		}
 		store32(mem, uint64(uint32(v1))+16, uint32(1))
 		store32(mem, uint64(uint32(v1))+8, uint32(1))
-		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721068))
+		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721572))
 		v3 = t6
-		store32(mem, uint64(uint32(v1))+28, uint32(295896))
+		store32(mem, uint64(uint32(v1))+28, uint32(296152))
 		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
 		store32(mem, uint64(uint32(v1))+32, uint32(136584))
 		store32(mem, uint64(uint32(v1))+44, uint32(7))
@@ -34626,7 +35699,7 @@ func (m *Module) Mfn2248(v0 int32) {
 		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
 		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
 		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
-		m.Mfn829(v3, v1+int32(8))
+		m.Mfn841(v3, v1+int32(8))
 		mem = m.Mmemory
 	}
 l0:
@@ -34635,40 +35708,40 @@ l0:
 	m.Mfn41(t7, t8, int32(1), int32(1))
 	m.Mg0 = v1 + int32(48)
 }
-func (m *Module) Mfn2249(v0 int32) {
+func (m *Module) Mfn2278(v0 int32) {
 	var v1, v2, v3 int32
 	t0 := m.Mg0
 	v1 = t0 - int32(48)
 	m.Mg0 = v1
 	mem := m.Mmemory
 	{
-		t1 := int32(load32(mem, uint64(uint32(i32(0)))+721836))
+		t1 := int32(load32(mem, uint64(uint32(i32(0)))+722332))
 		if uint32(t1) > uint32(3) {
 			goto l0
 		}
-		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721056))
+		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721560))
 		v2 = t2
 		{
-			t3 := int32(mem[uint64(uint32(i32(0)))+721064])
+			t3 := int32(mem[uint64(uint32(i32(0)))+721568])
 			v3 = t3
 			if uint32(v3) < uint32(3) {
 				goto l1
 			}
-			t4 := m.Mfn827(int32(721056))
+			t4 := m.Mfn839(int32(721560))
 			mem = m.Mmemory
 			v3 = t4 & int32(255)
 		}
 	l1:
-		t5 := m.Mfn828(v2, v3)
+		t5 := m.Mfn840(v2, v3)
 		mem = m.Mmemory
 		if t5 == 0 {
 			goto l0
 		}
 		store32(mem, uint64(uint32(v1))+16, uint32(1))
 		store32(mem, uint64(uint32(v1))+8, uint32(1))
-		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721056))
+		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721560))
 		v3 = t6
-		store32(mem, uint64(uint32(v1))+28, uint32(295896))
+		store32(mem, uint64(uint32(v1))+28, uint32(296152))
 		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
 		store32(mem, uint64(uint32(v1))+32, uint32(136584))
 		store32(mem, uint64(uint32(v1))+44, uint32(7))
@@ -34676,7 +35749,7 @@ func (m *Module) Mfn2249(v0 int32) {
 		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
 		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
 		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
-		m.Mfn829(v3, v1+int32(8))
+		m.Mfn841(v3, v1+int32(8))
 		mem = m.Mmemory
 	}
 l0:
@@ -34685,40 +35758,40 @@ l0:
 	m.Mfn41(t7, t8, int32(1), int32(1))
 	m.Mg0 = v1 + int32(48)
 }
-func (m *Module) Mfn2250(v0 int32) {
+func (m *Module) Mfn2279(v0 int32) {
 	var v1, v2, v3 int32
 	t0 := m.Mg0
 	v1 = t0 - int32(48)
 	m.Mg0 = v1
 	mem := m.Mmemory
 	{
-		t1 := int32(load32(mem, uint64(uint32(i32(0)))+721836))
+		t1 := int32(load32(mem, uint64(uint32(i32(0)))+722332))
 		if uint32(t1) > uint32(3) {
 			goto l0
 		}
-		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721080))
+		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721584))
 		v2 = t2
 		{
-			t3 := int32(mem[uint64(uint32(i32(0)))+721088])
+			t3 := int32(mem[uint64(uint32(i32(0)))+721592])
 			v3 = t3
 			if uint32(v3) < uint32(3) {
 				goto l1
 			}
-			t4 := m.Mfn827(int32(721080))
+			t4 := m.Mfn839(int32(721584))
 			mem = m.Mmemory
 			v3 = t4 & int32(255)
 		}
 	l1:
-		t5 := m.Mfn828(v2, v3)
+		t5 := m.Mfn840(v2, v3)
 		mem = m.Mmemory
 		if t5 == 0 {
 			goto l0
 		}
 		store32(mem, uint64(uint32(v1))+16, uint32(1))
 		store32(mem, uint64(uint32(v1))+8, uint32(1))
-		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721080))
+		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721584))
 		v3 = t6
-		store32(mem, uint64(uint32(v1))+28, uint32(295896))
+		store32(mem, uint64(uint32(v1))+28, uint32(296152))
 		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
 		store32(mem, uint64(uint32(v1))+32, uint32(136584))
 		store32(mem, uint64(uint32(v1))+44, uint32(7))
@@ -34726,7 +35799,7 @@ func (m *Module) Mfn2250(v0 int32) {
 		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
 		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
 		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
-		m.Mfn829(v3, v1+int32(8))
+		m.Mfn841(v3, v1+int32(8))
 		mem = m.Mmemory
 	}
 l0:
@@ -34735,40 +35808,40 @@ l0:
 	m.Mfn41(t7, t8, int32(1), int32(1))
 	m.Mg0 = v1 + int32(48)
 }
-func (m *Module) Mfn2280(v0 int32) {
+func (m *Module) Mfn2309(v0 int32) {
 	var v1, v2, v3 int32
 	t0 := m.Mg0
 	v1 = t0 - int32(48)
 	m.Mg0 = v1
 	mem := m.Mmemory
 	{
-		t1 := int32(load32(mem, uint64(uint32(i32(0)))+721836))
+		t1 := int32(load32(mem, uint64(uint32(i32(0)))+722332))
 		if uint32(t1) > uint32(1) {
 			goto l0
 		}
-		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721104))
+		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721608))
 		v2 = t2
 		{
-			t3 := int32(mem[uint64(uint32(i32(0)))+721112])
+			t3 := int32(mem[uint64(uint32(i32(0)))+721616])
 			v3 = t3
 			if uint32(v3) < uint32(3) {
 				goto l1
 			}
-			t4 := m.Mfn827(int32(721104))
+			t4 := m.Mfn839(int32(721608))
 			mem = m.Mmemory
 			v3 = t4 & int32(255)
 		}
 	l1:
-		t5 := m.Mfn828(v2, v3)
+		t5 := m.Mfn840(v2, v3)
 		mem = m.Mmemory
 		if t5 == 0 {
 			goto l0
 		}
 		store32(mem, uint64(uint32(v1))+16, uint32(1))
 		store32(mem, uint64(uint32(v1))+8, uint32(1))
-		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721104))
+		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721608))
 		v3 = t6
-		store32(mem, uint64(uint32(v1))+28, uint32(295896))
+		store32(mem, uint64(uint32(v1))+28, uint32(296152))
 		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
 		store32(mem, uint64(uint32(v1))+32, uint32(136584))
 		store32(mem, uint64(uint32(v1))+44, uint32(7))
@@ -34776,7 +35849,7 @@ func (m *Module) Mfn2280(v0 int32) {
 		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
 		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
 		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
-		m.Mfn829(v3, v1+int32(8))
+		m.Mfn841(v3, v1+int32(8))
 		mem = m.Mmemory
 	}
 l0:
@@ -34785,40 +35858,40 @@ l0:
 	m.Mfn41(t7, t8, int32(1), int32(1))
 	m.Mg0 = v1 + int32(48)
 }
-func (m *Module) Mfn2281(v0 int32) {
+func (m *Module) Mfn2310(v0 int32) {
 	var v1, v2, v3 int32
 	t0 := m.Mg0
 	v1 = t0 - int32(48)
 	m.Mg0 = v1
 	mem := m.Mmemory
 	{
-		t1 := int32(load32(mem, uint64(uint32(i32(0)))+721836))
+		t1 := int32(load32(mem, uint64(uint32(i32(0)))+722332))
 		if uint32(t1) > uint32(1) {
 			goto l0
 		}
-		t2 := int32(load32(mem, uint64(uint32(i32(0)))+720852))
+		t2 := int32(load32(mem, uint64(uint32(i32(0)))+721380))
 		v2 = t2
 		{
-			t3 := int32(mem[uint64(uint32(i32(0)))+720860])
+			t3 := int32(mem[uint64(uint32(i32(0)))+721388])
 			v3 = t3
 			if uint32(v3) < uint32(3) {
 				goto l1
 			}
-			t4 := m.Mfn827(int32(720852))
+			t4 := m.Mfn839(int32(721380))
 			mem = m.Mmemory
 			v3 = t4 & int32(255)
 		}
 	l1:
-		t5 := m.Mfn828(v2, v3)
+		t5 := m.Mfn840(v2, v3)
 		mem = m.Mmemory
 		if t5 == 0 {
 			goto l0
 		}
 		store32(mem, uint64(uint32(v1))+16, uint32(1))
 		store32(mem, uint64(uint32(v1))+8, uint32(1))
-		t6 := int32(load32(mem, uint64(uint32(i32(0)))+720852))
+		t6 := int32(load32(mem, uint64(uint32(i32(0)))+721380))
 		v3 = t6
-		store32(mem, uint64(uint32(v1))+28, uint32(295896))
+		store32(mem, uint64(uint32(v1))+28, uint32(296152))
 		store32(mem, uint64(uint32(v1))+20, uint32(v3+int32(28)))
 		store32(mem, uint64(uint32(v1))+32, uint32(136584))
 		store32(mem, uint64(uint32(v1))+44, uint32(7))
@@ -34826,7 +35899,7 @@ func (m *Module) Mfn2281(v0 int32) {
 		store32(mem, uint64(uint32(v1))+12, uint32(v1+int32(24)))
 		store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(32)))
 		store32(mem, uint64(uint32(v1))+36, uint32(v1+int32(40)))
-		m.Mfn829(v3, v1+int32(8))
+		m.Mfn841(v3, v1+int32(8))
 		mem = m.Mmemory
 	}
 l0:
@@ -34835,7 +35908,7 @@ l0:
 	m.Mfn41(t7, t8, int32(1), int32(1))
 	m.Mg0 = v1 + int32(48)
 }
-func (m *Module) Mfn2309(v0, v1 int32) {
+func (m *Module) Mfn2338(v0, v1 int32) {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(48)
@@ -34849,7 +35922,7 @@ func (m *Module) Mfn2309(v0, v1 int32) {
 			{
 			l5:
 				{
-					m.Mfn798(v2, v1)
+					m.Mfn810(v2, v1)
 					mem = m.Mmemory
 					t2 := int32(load32(mem, uint64(uint32(v2))))
 					v5 = t2
@@ -34862,7 +35935,7 @@ func (m *Module) Mfn2309(v0, v1 int32) {
 						if v6 == 0 {
 							goto l1
 						}
-						m.Mfn572(v2+int32(24), v5, v6)
+						m.Mfn585(v2+int32(24), v5, v6)
 						mem = m.Mmemory
 						t4 := int32(mem[uint64(uint32(v2))+24])
 						v5 = t4
@@ -34914,7 +35987,7 @@ l6:
 	mem[uint64(uint32(v0))] = byte(v5)
 	m.Mg0 = v2 + int32(48)
 }
-func (m *Module) Mfn2312(v0, v1, v2 int32) {
+func (m *Module) Mfn2341(v0, v1, v2 int32) {
 	var v3, v4, v5 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(64)
@@ -34925,7 +35998,7 @@ func (m *Module) Mfn2312(v0, v1, v2 int32) {
 	v4 = t1
 	t3 := int32(load32(mem, uint64(uint32(v4+int32(4)))))
 	t4 := int32(load32(mem, uint64(uint32(v4+int32(8)))))
-	m.Mfn967(t2, t3, t4, v1+int32(8), v2)
+	m.Mfn978(t2, t3, t4, v1+int32(8), v2)
 	mem = m.Mmemory
 	v2 = int32(0)
 	{
@@ -34939,7 +36012,7 @@ func (m *Module) Mfn2312(v0, v1, v2 int32) {
 		if v1 == 0 {
 			v1 = int32(0)
 			v2 = int32(1)
-			m.Mfn868(v3+int32(44), int32(1), int32(0), int32(92), int32(296208), int32(2))
+			m.Mfn880(v3+int32(44), int32(1), int32(0), int32(92), int32(296464), int32(2))
 			mem = m.Mmemory
 			goto l3
 		}
@@ -34961,18 +36034,18 @@ l2:
 	}
 	memory_copy(mem, uint32(v2), uint32(v4), uint32(v1))
 l4:
-	m.Mfn868(v3+int32(44), v2, v1, int32(92), int32(296208), int32(2))
+	m.Mfn880(v3+int32(44), v2, v1, int32(92), int32(296464), int32(2))
 	mem = m.Mmemory
 l3:
 	t8 := int32(load32(mem, uint64(uint32(v3))+48))
 	t9 := v3 + int32(32)
 	v5 = t8
 	t10 := int32(load32(mem, uint64(uint32(v3))+52))
-	m.Mfn868(t9, v5, t10, int32(34), int32(296210), int32(2))
+	m.Mfn880(t9, v5, t10, int32(34), int32(296466), int32(2))
 	mem = m.Mmemory
 	store32(mem, uint64(uint32(v3))+60, uint32(7))
 	store32(mem, uint64(uint32(v3))+56, uint32(v3+int32(32)))
-	m.Mfn165(v3+int32(8), int32(153868), v3+int32(56))
+	m.Mfn166(v3+int32(8), int32(154095), v3+int32(56))
 	mem = m.Mmemory
 	t11 := int32(load32(mem, uint64(uint32(v3))+32))
 	t12 := int32(load32(mem, uint64(uint32(v3))+36))
@@ -34998,12 +36071,12 @@ l3:
 	store32(mem, uint64(uint32(v1))+8, uint32(t19))
 	m.Mg0 = v3 + int32(64)
 }
-func (m *Module) Mfn2313(v0 int32, v1 int64) {
+func (m *Module) Mfn2342(v0 int32, v1 int64) {
 	var v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(64)
 	m.Mg0 = v2
-	m.Mfn174(v2, v1, v2+int32(24), int32(20))
+	m.Mfn175(v2, v1, v2+int32(24), int32(20))
 	v3 = int32(0)
 	mem := m.Mmemory
 	{
@@ -35015,7 +36088,7 @@ func (m *Module) Mfn2313(v0 int32, v1 int64) {
 		if v4 == 0 {
 			v4 = int32(0)
 			v3 = int32(1)
-			m.Mfn868(v2+int32(24), int32(1), int32(0), int32(92), int32(296208), int32(2))
+			m.Mfn880(v2+int32(24), int32(1), int32(0), int32(92), int32(296464), int32(2))
 			mem = m.Mmemory
 			goto l3
 		}
@@ -35039,18 +36112,18 @@ l2:
 	}
 	memory_copy(mem, uint32(v3), uint32(v5), uint32(v4))
 l4:
-	m.Mfn868(v2+int32(24), v3, v4, int32(92), int32(296208), int32(2))
+	m.Mfn880(v2+int32(24), v3, v4, int32(92), int32(296464), int32(2))
 	mem = m.Mmemory
 l3:
 	t4 := int32(load32(mem, uint64(uint32(v2))+28))
 	t5 := v2 + int32(44)
 	v5 = t4
 	t6 := int32(load32(mem, uint64(uint32(v2))+32))
-	m.Mfn868(t5, v5, t6, int32(34), int32(296210), int32(2))
+	m.Mfn880(t5, v5, t6, int32(34), int32(296466), int32(2))
 	mem = m.Mmemory
 	store32(mem, uint64(uint32(v2))+60, uint32(7))
 	store32(mem, uint64(uint32(v2))+56, uint32(v2+int32(44)))
-	m.Mfn165(v2+int32(12), int32(153868), v2+int32(56))
+	m.Mfn166(v2+int32(12), int32(154095), v2+int32(56))
 	mem = m.Mmemory
 	t7 := int32(load32(mem, uint64(uint32(v2))+44))
 	t8 := int32(load32(mem, uint64(uint32(v2))+48))
@@ -35073,12 +36146,12 @@ l3:
 	store32(mem, uint64(uint32(v4))+8, uint32(t14))
 	m.Mg0 = v2 + int32(64)
 }
-func (m *Module) Mfn2314(v0, v1, v2 int32) {
+func (m *Module) Mfn2343(v0, v1, v2 int32) {
 	var v3, v4, v5 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(64)
 	m.Mg0 = v3
-	m.Mfn976(v3+int32(20), v1+int32(8), v2)
+	m.Mfn987(v3+int32(20), v1+int32(8), v2)
 	v2 = int32(0)
 	mem := m.Mmemory
 	{
@@ -35092,7 +36165,7 @@ func (m *Module) Mfn2314(v0, v1, v2 int32) {
 		if v1 == 0 {
 			v1 = int32(0)
 			v2 = int32(1)
-			m.Mfn868(v3+int32(44), int32(1), int32(0), int32(92), int32(296208), int32(2))
+			m.Mfn880(v3+int32(44), int32(1), int32(0), int32(92), int32(296464), int32(2))
 			mem = m.Mmemory
 			goto l3
 		}
@@ -35114,18 +36187,18 @@ l2:
 	}
 	memory_copy(mem, uint32(v2), uint32(v4), uint32(v1))
 l4:
-	m.Mfn868(v3+int32(44), v2, v1, int32(92), int32(296208), int32(2))
+	m.Mfn880(v3+int32(44), v2, v1, int32(92), int32(296464), int32(2))
 	mem = m.Mmemory
 l3:
 	t4 := int32(load32(mem, uint64(uint32(v3))+48))
 	t5 := v3 + int32(32)
 	v5 = t4
 	t6 := int32(load32(mem, uint64(uint32(v3))+52))
-	m.Mfn868(t5, v5, t6, int32(34), int32(296210), int32(2))
+	m.Mfn880(t5, v5, t6, int32(34), int32(296466), int32(2))
 	mem = m.Mmemory
 	store32(mem, uint64(uint32(v3))+60, uint32(7))
 	store32(mem, uint64(uint32(v3))+56, uint32(v3+int32(32)))
-	m.Mfn165(v3+int32(8), int32(153868), v3+int32(56))
+	m.Mfn166(v3+int32(8), int32(154095), v3+int32(56))
 	mem = m.Mmemory
 	t7 := int32(load32(mem, uint64(uint32(v3))+32))
 	t8 := int32(load32(mem, uint64(uint32(v3))+36))
@@ -35158,12 +36231,12 @@ l5:
 	store32(mem, uint64(uint32(v1))+8, uint32(t15))
 	m.Mg0 = v3 + int32(64)
 }
-func (m *Module) Mfn2315(v0, v1 int32) {
+func (m *Module) Mfn2344(v0, v1 int32) {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(64)
 	m.Mg0 = v2
-	m.Mfn418(v2+int32(8), v1+int32(40))
+	m.Mfn430(v2+int32(8), v1+int32(40))
 	v3 = int32(0)
 	mem := m.Mmemory
 	{
@@ -35179,7 +36252,7 @@ func (m *Module) Mfn2315(v0, v1 int32) {
 		if v1 == 0 {
 			v1 = int32(0)
 			v3 = int32(1)
-			m.Mfn868(v2+int32(44), int32(1), int32(0), int32(92), int32(296208), int32(2))
+			m.Mfn880(v2+int32(44), int32(1), int32(0), int32(92), int32(296464), int32(2))
 			mem = m.Mmemory
 			goto l3
 		}
@@ -35201,18 +36274,18 @@ l2:
 	}
 	memory_copy(mem, uint32(v3), uint32(v4), uint32(v1))
 l4:
-	m.Mfn868(v2+int32(44), v3, v1, int32(92), int32(296208), int32(2))
+	m.Mfn880(v2+int32(44), v3, v1, int32(92), int32(296464), int32(2))
 	mem = m.Mmemory
 l3:
 	t5 := int32(load32(mem, uint64(uint32(v2))+48))
 	t6 := v2 + int32(32)
 	v6 = t5
 	t7 := int32(load32(mem, uint64(uint32(v2))+52))
-	m.Mfn868(t6, v6, t7, int32(34), int32(296210), int32(2))
+	m.Mfn880(t6, v6, t7, int32(34), int32(296466), int32(2))
 	mem = m.Mmemory
 	store32(mem, uint64(uint32(v2))+60, uint32(7))
 	store32(mem, uint64(uint32(v2))+56, uint32(v2+int32(32)))
-	m.Mfn165(v2+int32(20), int32(153868), v2+int32(56))
+	m.Mfn166(v2+int32(20), int32(154095), v2+int32(56))
 	mem = m.Mmemory
 	t8 := int32(load32(mem, uint64(uint32(v2))+32))
 	t9 := int32(load32(mem, uint64(uint32(v2))+36))
@@ -35237,7 +36310,7 @@ l3:
 	store32(mem, uint64(uint32(v1))+8, uint32(t15))
 	m.Mg0 = v2 + int32(64)
 }
-func (m *Module) Mfn2321(v0 int32) {
+func (m *Module) Mfn2350(v0 int32) {
 	var v1, v2, v3 int32
 	t0 := int32(load32(m.Mmemory, uint64(uint32(v0))+12))
 	v1 = t0
@@ -35250,7 +36323,7 @@ func (m *Module) Mfn2321(v0 int32) {
 		goto l0
 	}
 l1:
-	m.Mfn1489(v2)
+	m.Mfn1511(v2)
 	v2 = v2 + int32(224)
 	v3 = v3 + int32(-1)
 	if v3 != 0 {
@@ -35261,13 +36334,13 @@ l0:
 	t5 := int32(load32(m.Mmemory, uint64(uint32(v0))))
 	m.Mfn41(t4, t5, int32(8), int32(224))
 }
-func (m *Module) Mfn2322(v0, v1, v2 int32) {
+func (m *Module) Mfn2351(v0, v1, v2 int32) {
 	var v3 int32
 	var v4 int64
 	t0 := m.Mg0
 	v3 = t0 - int32(16)
 	m.Mg0 = v3
-	m.Mfn2318(v3+int32(4), v1, v2)
+	m.Mfn2347(v3+int32(4), v1, v2)
 	mem := m.Mmemory
 	{
 		{
@@ -35284,7 +36357,7 @@ func (m *Module) Mfn2322(v0, v1, v2 int32) {
 		t3 := v3 + int32(4)
 		v4 = t2
 		v1 = int32(v4)
-		m.Mfn524(t3, v1, int32(int64(uint64(v4)>>32)))
+		m.Mfn537(t3, v1, int32(int64(uint64(v4)>>32)))
 		mem = m.Mmemory
 		{
 			t4 := int32(load32(mem, uint64(uint32(v3))+4))
@@ -35302,12 +36375,12 @@ func (m *Module) Mfn2322(v0, v1, v2 int32) {
 l1:
 	m.Mg0 = v3 + int32(16)
 }
-func (m *Module) Mfn2323(v0, v1 int32) {
+func (m *Module) Mfn2352(v0, v1 int32) {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
 	m.Mg0 = v2
-	m.Mfn1490(v2+int32(8), v1)
+	m.Mfn1512(v2+int32(8), v1)
 	mem := m.Mmemory
 	{
 		t1 := int32(load32(mem, uint64(uint32(v2))+8))
@@ -35317,7 +36390,7 @@ func (m *Module) Mfn2323(v0, v1 int32) {
 		}
 		t2 := int32(load32(mem, uint64(uint32(v1+int32(4)))))
 		t3 := int32(load32(mem, uint64(uint32(v1+int32(8)))))
-		m.Mfn275(v0, t2, t3)
+		m.Mfn276(v0, t2, t3)
 		mem = m.Mmemory
 		goto l1
 	}
@@ -35326,7 +36399,7 @@ l0:
 l1:
 	m.Mg0 = v2 + int32(16)
 }
-func (m *Module) Mfn2325(v0 int32) {
+func (m *Module) Mfn2354(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
@@ -35360,23 +36433,23 @@ func (m *Module) Mfn2325(v0 int32) {
 l2:
 	m.Mfn10(v0, int32(20), int32(4))
 }
-func (m *Module) Mfn2331(v0, v1, v2 int32) {
+func (m *Module) Mfn2360(v0, v1, v2 int32) {
 	var v3 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(32)
 	m.Mg0 = v3
-	m.Mfn868(v3+int32(12), v1, v2, int32(47), int32(509322), int32(2))
+	m.Mfn880(v3+int32(12), v1, v2, int32(47), int32(509890), int32(2))
 	mem := m.Mmemory
 	store32(mem, uint64(uint32(v3))+28, uint32(7))
 	store32(mem, uint64(uint32(v3))+24, uint32(v3+int32(12)))
-	m.Mfn165(v0, int32(131445), v3+int32(24))
+	m.Mfn166(v0, int32(131445), v3+int32(24))
 	mem = m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v3))+12))
 	t2 := int32(load32(mem, uint64(uint32(v3))+16))
 	m.Mfn41(t1, t2, int32(1), int32(1))
 	m.Mg0 = v3 + int32(32)
 }
-func (m *Module) Mfn2332(v0, v1 int32) {
+func (m *Module) Mfn2361(v0, v1 int32) {
 	var v2, v3, v4, v5, v6 int32
 	var v7, v8 int64
 	t0 := m.Mg0
@@ -35385,7 +36458,7 @@ func (m *Module) Mfn2332(v0, v1 int32) {
 	mem := m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v1))+40))
 	v3 = t1
-	m.Mfn798(v2+int32(24), v1)
+	m.Mfn810(v2+int32(24), v1)
 	mem = m.Mmemory
 	v4 = int32(-1)
 	{
@@ -35434,7 +36507,7 @@ func (m *Module) Mfn2332(v0, v1 int32) {
 					if v5 == 0 {
 						goto l6
 					}
-					m.Mfn3900(v2, v7, int64(0), int64(10), int64(0))
+					m.Mfn3933(v2, v7, int64(0), int64(10), int64(0))
 					mem = m.Mmemory
 					t8 := int64(load64(mem, uint64(uint32(v2))+8))
 					if t8 != int64(0) {
@@ -35495,7 +36568,7 @@ l0:
 	store32(mem, uint64(uint32(v0))+8, uint32(v4))
 	m.Mg0 = v2 + int32(32)
 }
-func (m *Module) Mfn2340(v0 int32) {
+func (m *Module) Mfn2369(v0 int32) {
 	var v1, v2, v3 int32
 	t0 := int32(load32(m.Mmemory, uint64(uint32(v0))+4))
 	v1 = t0
@@ -35507,7 +36580,7 @@ func (m *Module) Mfn2340(v0 int32) {
 		}
 		v3 = v1
 	l1:
-		m.Mfn1801(v3)
+		m.Mfn1828(v3)
 		v3 = v3 + int32(128)
 		v2 = v2 + int32(-1)
 		if v2 != 0 {
@@ -35518,7 +36591,7 @@ l0:
 	t2 := int32(load32(m.Mmemory, uint64(uint32(v0))))
 	m.Mfn41(t2, v1, int32(8), int32(128))
 }
-func (m *Module) Mfn2335(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn2364(v0, v1, v2, v3 int32) {
 	var v4, v5, v6, v7, v8, v9 int32
 	var v10 int64
 	var v11, v12, v13, v14, v15 int32
@@ -35620,7 +36693,7 @@ func (m *Module) Mfn2335(v0, v1, v2, v3 int32) {
 				goto l5
 			}
 		l6:
-			m.Mfn1501(v9)
+			m.Mfn1523(v9)
 			mem = m.Mmemory
 			if uint32(v5+int32(1)) >= uint32(v7) {
 				goto l8
@@ -35634,7 +36707,7 @@ func (m *Module) Mfn2335(v0, v1, v2, v3 int32) {
 				if t18 >= t19 {
 					goto l9
 				}
-				m.Mfn1501(v9)
+				m.Mfn1523(v9)
 				mem = m.Mmemory
 				goto l10
 			}
@@ -35659,7 +36732,7 @@ func (m *Module) Mfn2335(v0, v1, v2, v3 int32) {
 		store32(mem, uint64(uint32(v4))+24, uint32(v4+int32(8)))
 		{
 			t22 := int32(load32(mem, uint64(uint32(v5))+44))
-			t23 := m.Mt0[uint(t22)].(func(int32, int32, int32, int32, int32) int32)(v9, v2, v3, v4+int32(24), int32(474824))
+			t23 := m.Mt0[uint(t22)].(func(int32, int32, int32, int32, int32) int32)(v9, v2, v3, v4+int32(24), int32(475468))
 			mem = m.Mmemory
 			v9 = t23
 			if v9 == 0 {
@@ -35676,7 +36749,7 @@ func (m *Module) Mfn2335(v0, v1, v2, v3 int32) {
 					goto l13
 				}
 			l14:
-				m.Mfn1501(v9)
+				m.Mfn1523(v9)
 				mem = m.Mmemory
 				v9 = v9 + int32(88)
 				v5 = v5 + int32(-1)
@@ -35711,7 +36784,7 @@ func (m *Module) Mfn2335(v0, v1, v2, v3 int32) {
 				{
 					t30 := int32(load32(mem, uint64(uint32(v9+int32(-28)))))
 					t31 := int32(load32(mem, uint64(uint32(v9+int32(-24)))))
-					t32 := m.Mfn1802(v6, t30, t31)
+					t32 := m.Mfn1829(v6, t30, t31)
 					mem = m.Mmemory
 					if t32 == 0 {
 						goto l16
@@ -35728,7 +36801,7 @@ func (m *Module) Mfn2335(v0, v1, v2, v3 int32) {
 				goto l15
 			}
 		l16:
-			m.Mfn1501(v9 + int32(-88))
+			m.Mfn1523(v9 + int32(-88))
 			mem = m.Mmemory
 			if uint32(v5+int32(1)) >= uint32(v7) {
 				goto l18
@@ -35738,12 +36811,12 @@ func (m *Module) Mfn2335(v0, v1, v2, v3 int32) {
 			{
 				t35 := int32(load32(mem, uint64(uint32(v9+int32(60)))))
 				t36 := int32(load32(mem, uint64(uint32(v9+int32(64)))))
-				t37 := m.Mfn1802(v6, t35, t36)
+				t37 := m.Mfn1829(v6, t35, t36)
 				mem = m.Mmemory
 				if t37 != 0 {
 					goto l19
 				}
-				m.Mfn1501(v9)
+				m.Mfn1523(v9)
 				mem = m.Mmemory
 				goto l20
 			}
@@ -35915,7 +36988,7 @@ func (m *Module) Mfn2335(v0, v1, v2, v3 int32) {
 			v9 = t74
 			store32(mem, uint64(uint32(v0)), uint32(i32(-1)))
 			store32(mem, uint64(uint32(v0))+4, uint32(v9))
-			m.Mfn2340(v4 + int32(196))
+			m.Mfn2369(v4 + int32(196))
 			mem = m.Mmemory
 			goto l1
 		}
@@ -35931,7 +37004,7 @@ func (m *Module) Mfn2335(v0, v1, v2, v3 int32) {
 l1:
 	m.Mg0 = v4 + int32(240)
 }
-func (m *Module) Mfn2336(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn2365(v0, v1, v2, v3 int32) {
 	var v4, v5, v6, v7 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v3))+68))
@@ -35944,7 +37017,7 @@ func (m *Module) Mfn2336(v0, v1, v2, v3 int32) {
 		if uint32(v7) < uint32(v2) {
 			goto l0
 		}
-		t2 := m.Mfn3893(v1, v4, v2)
+		t2 := m.Mfn3925(v1, v4, v2)
 		mem = m.Mmemory
 		p3 := v2
 		if t2 != 0 {
@@ -36005,12 +37078,12 @@ l3:
 	t12 := int64(load64(mem, uint64(uint32(v3))+24))
 	store64(mem, uint64(uint32(v0))+24, uint64(t12))
 }
-func (m *Module) Mfn2341(v0 int32) {
+func (m *Module) Mfn2370(v0 int32) {
 	var v1, v2, v3, v4, v5 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	v1 = t0
-	m.Mfn796(v0)
+	m.Mfn808(v0)
 	mem = m.Mmemory
 	{
 		t1 := int32(load32(mem, uint64(uint32(v0))+8))
@@ -36059,7 +37132,7 @@ func (m *Module) Mfn2341(v0 int32) {
 		memory_copy(mem, uint32(v0+v1*int32(80)), uint32(v0), uint32(v2))
 	}
 }
-func (m *Module) Mfn2337(v0, v1, v2 int32) {
+func (m *Module) Mfn2366(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(16)
@@ -36087,7 +37160,7 @@ func (m *Module) Mfn2337(v0, v1, v2 int32) {
 			if v7 != t8 {
 				goto l1
 			}
-			m.Mfn872(v2)
+			m.Mfn884(v2)
 			mem = m.Mmemory
 		}
 	l1:
@@ -36105,7 +37178,7 @@ l0:
 		if t11 != v2 {
 			goto l2
 		}
-		m.Mfn2341(v0)
+		m.Mfn2370(v0)
 		mem = m.Mmemory
 		t12 := int32(load32(mem, uint64(uint32(v0))))
 		v2 = t12
@@ -36125,7 +37198,7 @@ l2:
 	memory_copy(mem, uint32(t14+(t17-p16)*int32(80)), uint32(v1), uint32(80))
 	m.Mg0 = v3 + int32(16)
 }
-func (m *Module) Mfn2338(v0 int32) {
+func (m *Module) Mfn2367(v0 int32) {
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+64))
 	t1 := int32(load32(mem, uint64(uint32(v0))+68))
@@ -36139,7 +37212,7 @@ func (m *Module) Mfn2338(v0 int32) {
 	t5 := int32(load32(mem, uint64(uint32(v0))+92))
 	m.Mfn41(t4, t5, int32(1), int32(1))
 }
-func (m *Module) Mfn2339(v0 int32) {
+func (m *Module) Mfn2368(v0 int32) {
 	var v1, v2, v3 int32
 	t0 := int32(load32(m.Mmemory, uint64(uint32(v0))+12))
 	v1 = t0
@@ -36152,7 +37225,7 @@ func (m *Module) Mfn2339(v0 int32) {
 		goto l0
 	}
 l1:
-	m.Mfn2338(v2)
+	m.Mfn2367(v2)
 	v2 = v2 + int32(104)
 	v3 = v3 + int32(-1)
 	if v3 != 0 {
@@ -36163,7 +37236,7 @@ l0:
 	t5 := int32(load32(m.Mmemory, uint64(uint32(v0))))
 	m.Mfn41(t4, t5, int32(8), int32(104))
 }
-func (m *Module) Mfn2334(v0, v1, v2, v3, v4, v5 int32) {
+func (m *Module) Mfn2363(v0, v1, v2, v3, v4, v5 int32) {
 	var v6, v7, v8 int32
 	var v9, v10 int64
 	var v11, v12, v13, v14, v15 int32
@@ -36177,7 +37250,7 @@ func (m *Module) Mfn2334(v0, v1, v2, v3, v4, v5 int32) {
 	store32(mem, uint64(uint32(v6))+48, uint32(v4))
 	store32(mem, uint64(uint32(v6))+44, uint32(v2))
 	store32(mem, uint64(uint32(v6))+40, uint32(v1))
-	m.Mfn171(v6+int32(4), v6+int32(40), int32(2), int32(1), int32(0))
+	m.Mfn172(v6+int32(4), v6+int32(40), int32(2), int32(1), int32(0))
 	mem = m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v3))+20))
 	v7 = t1
@@ -36185,15 +37258,15 @@ func (m *Module) Mfn2334(v0, v1, v2, v3, v4, v5 int32) {
 	v8 = t2
 	t3 := int32(load32(mem, uint64(uint32(v6))+12))
 	v2 = t3
-	t4 := int64(load64(mem, uint64(uint32(i32(0)))+293720))
+	t4 := int64(load64(mem, uint64(uint32(i32(0)))+293976))
 	t5 := v6
 	v9 = t4
 	store64(mem, uint64(uint32(t5))+200, uint64(v9))
-	t6 := int64(load64(mem, uint64(uint32(i32(0)))+293712))
+	t6 := int64(load64(mem, uint64(uint32(i32(0)))+293968))
 	t7 := v6
 	v10 = t6
 	store64(mem, uint64(uint32(t7))+192, uint64(v10))
-	store32(mem, uint64(uint32(v6))+372, uint32(295332))
+	store32(mem, uint64(uint32(v6))+372, uint32(295588))
 	store32(mem, uint64(uint32(v6))+368, uint32(v7))
 	store32(mem, uint64(uint32(v6))+396, uint32(0))
 	store64(mem, uint64(uint32(v6))+380, uint64(v10))
@@ -36217,7 +37290,7 @@ func (m *Module) Mfn2334(v0, v1, v2, v3, v4, v5 int32) {
 	}
 	store64(mem, uint64(uint32(t13))+352, uint64(p12))
 	store32(mem, uint64(uint32(v6))+376, uint32(v6+int32(192)))
-	m.Mfn2335(v6+int32(16), v6+int32(352), v8, v2)
+	m.Mfn2364(v6+int32(16), v6+int32(352), v8, v2)
 	mem = m.Mmemory
 	t14 := int32(load32(mem, uint64(uint32(v6))+404))
 	v11 = t14
@@ -36253,7 +37326,7 @@ l3:
 		{
 			t21 := int32(load32(mem, uint64(uint32(v6))+120))
 			t22 := int32(load32(mem, uint64(uint32(v6))+124))
-			t23 := m.Mfn1192(v11, t21, t22)
+			t23 := m.Mfn1213(v11, t21, t22)
 			mem = m.Mmemory
 			v3 = t23
 			if v3 == 0 {
@@ -36264,14 +37337,14 @@ l3:
 			v7 = t24
 			t26 := int32(load32(mem, uint64(uint32(v7+int32(32)))))
 			t27 := int32(load32(mem, uint64(uint32(v7+int32(36)))))
-			m.Mfn2336(t25, t26, t27, v6+int32(40))
+			m.Mfn2365(t25, t26, t27, v6+int32(40))
 			mem = m.Mmemory
-			m.Mfn2337(v3, v6+int32(224), v14)
+			m.Mfn2366(v3, v6+int32(224), v14)
 			mem = m.Mmemory
 		}
 	l2:
 		v2 = v2 + int32(104)
-		m.Mfn2338(v6 + int32(40))
+		m.Mfn2367(v6 + int32(40))
 		mem = m.Mmemory
 		v1 = v1 + int32(-104)
 		if v1 != 0 {
@@ -36284,11 +37357,11 @@ l1:
 	v2 = v2 + int32(104)
 l0:
 	store32(mem, uint64(uint32(v6))+212, uint32(v2))
-	m.Mfn2339(v6 + int32(208))
+	m.Mfn2368(v6 + int32(208))
 	mem = m.Mmemory
-	m.Mfn1922(v13)
+	m.Mfn1949(v13)
 	mem = m.Mmemory
-	m.Mfn1922(v6 + int32(192))
+	m.Mfn1949(v6 + int32(192))
 	mem = m.Mmemory
 	t28 := int32(load32(mem, uint64(uint32(v6))+20))
 	v13 = t28
@@ -36358,7 +37431,7 @@ l0:
 			{
 				memory_copy(mem, uint32(v6+int32(224)), uint32(v2), uint32(128))
 				memory_copy(mem, uint32(v6+int32(40)), uint32(v2), uint32(128))
-				m.Mfn1775(v15, v14)
+				m.Mfn1802(v15, v14)
 				mem = m.Mmemory
 				t34 := int64(load64(mem, uint64(uint32(v7))))
 				store64(mem, uint64(uint32(v11)), uint64(t34))
@@ -36413,7 +37486,7 @@ l0:
 			v3 = int32(uint32(v2-v13) >> 7)
 			v2 = v13
 		l14:
-			m.Mfn1801(v2)
+			m.Mfn1828(v2)
 			mem = m.Mmemory
 			v2 = v2 + int32(128)
 			v3 = v3 + int32(-1)
@@ -36439,11 +37512,11 @@ l0:
 				v2 = int32(8)
 				goto l15
 			l16:
-				t50 := m.Mfn477(v13, v19, int32(8), v1)
+				t50 := m.Mfn490(v13, v19, int32(8), v1)
 				mem = m.Mmemory
 				v2 = t50
 				if v2 == 0 {
-					m.Mfn154(int32(8), v1)
+					m.Mfn155(int32(8), v1)
 					panic("wasm2go: unreachable")
 				}
 			}
@@ -36455,7 +37528,7 @@ l0:
 			if v3 == v13 {
 				p51 = int32(0)
 			}
-			m.Mfn1777(t52, p51)
+			m.Mfn1804(t52, p51)
 			mem = m.Mmemory
 			t53 := int32(uint32(v3-v13) / uint32(112))
 			store32(mem, uint64(uint32(v6))+180, uint32(t53))
@@ -36475,7 +37548,7 @@ l0:
 		return
 	}
 }
-func (m *Module) Mfn2333(v0, v1 int32) {
+func (m *Module) Mfn2362(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10 int32
 	var v11 int64
 	t0 := m.Mg0
@@ -36509,7 +37582,7 @@ func (m *Module) Mfn2333(v0, v1 int32) {
 			t9 := int32(load32(mem, uint64(uint32(v9))))
 			t10 := int32(load32(mem, uint64(uint32(v3))))
 			t11 := int32(load32(mem, uint64(uint32(v3+int32(4)))))
-			m.Mfn2334(v2+int32(152), t8, t9, v6, t10+int32(8), t11)
+			m.Mfn2363(v2+int32(152), t8, t9, v6, t10+int32(8), t11)
 			mem = m.Mmemory
 			t12 := int32(load32(mem, uint64(uint32(v2))+160))
 			v3 = t12
@@ -36524,7 +37597,7 @@ func (m *Module) Mfn2333(v0, v1 int32) {
 					if t14 == 0 {
 						goto l2
 					}
-					m.Mfn307(v5)
+					m.Mfn309(v5)
 					mem = m.Mmemory
 				}
 			l2:
@@ -36555,14 +37628,14 @@ l5:
 	store64(mem, uint64(uint32(v0)), uint64(v11))
 	m.Mg0 = v2 + int32(304)
 }
-func (m *Module) Mfn2343(v0, v1, v2 int32) {
+func (m *Module) Mfn2372(v0, v1, v2 int32) {
 	var v3, v4 int32
 	mem := m.Mmemory
 	{
 		t0 := int32(load32(mem, uint64(uint32(v0))+8))
 		v3 = t0
 		if uint32(v3) < uint32(v1) {
-			m.Mfn491(v1, v3, int32(301064))
+			m.Mfn504(v1, v3, int32(301320))
 			panic("wasm2go: unreachable")
 		}
 		{
@@ -36570,7 +37643,7 @@ func (m *Module) Mfn2343(v0, v1, v2 int32) {
 			if v3 != t1 {
 				goto l1
 			}
-			m.Mfn2346(v0)
+			m.Mfn2375(v0)
 			mem = m.Mmemory
 		}
 	l1:
@@ -36590,7 +37663,7 @@ func (m *Module) Mfn2343(v0, v1, v2 int32) {
 		return
 	}
 }
-func (m *Module) Mfn2344(v0 int32) {
+func (m *Module) Mfn2373(v0 int32) {
 	var v1 int32
 	{
 		t0 := int32(load32(m.Mmemory, uint64(uint32(v0))+8))
@@ -36606,7 +37679,7 @@ func (m *Module) Mfn2344(v0 int32) {
 		v0 = t1 + int32(8800)
 		v1 = v1 + int32(-100)
 	l1:
-		m.Mfn1501(v0)
+		m.Mfn1523(v0)
 		v0 = v0 + int32(88)
 		v1 = v1 + int32(-1)
 		if v1 != 0 {
@@ -36614,7 +37687,7 @@ func (m *Module) Mfn2344(v0 int32) {
 		}
 	}
 }
-func (m *Module) Mfn2342(v0, v1 int32) int32 {
+func (m *Module) Mfn2371(v0, v1 int32) int32 {
 	var v2, v3 int32
 	var v4 int64
 	var v5, v6 int32
@@ -36635,7 +37708,7 @@ func (m *Module) Mfn2342(v0, v1 int32) int32 {
 		t6 := int32(load16(mem, uint64(uint32(v1))+80))
 		t7 := v4
 		v5 = t6
-		t8 := m.Mfn658(t3, t4, t7, v5)
+		t8 := m.Mfn670(t3, t4, t7, v5)
 		mem = m.Mmemory
 		v6 = t8
 		if uint32(v6) > uint32(99) {
@@ -36651,11 +37724,11 @@ func (m *Module) Mfn2342(v0, v1 int32) int32 {
 		v8 = t11
 		t12 := int32(load32(mem, uint64(uint32(v1))+60))
 		t13 := int32(load32(mem, uint64(uint32(v1))+64))
-		m.Mfn275(v2+int32(64), t12, t13)
+		m.Mfn276(v2+int32(64), t12, t13)
 		mem = m.Mmemory
 		t14 := int32(load32(mem, uint64(uint32(v1))+72))
 		t15 := int32(load32(mem, uint64(uint32(v1))+76))
-		m.Mfn275(v2+int32(76), t14, t15)
+		m.Mfn276(v2+int32(76), t14, t15)
 		mem = m.Mmemory
 		store16(mem, uint64(uint32(v2))+88, uint16(v5))
 		store64(mem, uint64(uint32(v2))+56, uint64(v7))
@@ -36669,14 +37742,14 @@ func (m *Module) Mfn2342(v0, v1 int32) int32 {
 		store64(mem, uint64(uint32(v2))+16, uint64(t18))
 		t19 := int64(load64(mem, uint64(uint32(v1))))
 		store64(mem, uint64(uint32(v2))+8, uint64(t19))
-		m.Mfn2343(v0, v6, v2+int32(8))
-		m.Mfn2344(v0)
+		m.Mfn2372(v0, v6, v2+int32(8))
+		m.Mfn2373(v0)
 	}
 l0:
 	m.Mg0 = v2 + int32(96)
 	return int32(0)
 }
-func (m *Module) Mfn2345(v0, v1 int32) int32 {
+func (m *Module) Mfn2374(v0, v1 int32) int32 {
 	var v2, v3 int32
 	var v4 int64
 	var v5, v6 int32
@@ -36695,7 +37768,7 @@ func (m *Module) Mfn2345(v0, v1 int32) int32 {
 		t5 := int32(load16(mem, uint64(uint32(v1))+80))
 		t6 := v4
 		v5 = t5
-		t7 := m.Mfn658(t2, t3, t6, v5)
+		t7 := m.Mfn670(t2, t3, t6, v5)
 		mem = m.Mmemory
 		v6 = t7
 		if uint32(v6) > uint32(99) {
@@ -36712,11 +37785,11 @@ func (m *Module) Mfn2345(v0, v1 int32) int32 {
 		v8 = t11
 		t12 := int32(load32(mem, uint64(uint32(v1))+60))
 		t13 := int32(load32(mem, uint64(uint32(v1))+64))
-		m.Mfn275(v2+int32(64), t12, t13)
+		m.Mfn276(v2+int32(64), t12, t13)
 		mem = m.Mmemory
 		t14 := int32(load32(mem, uint64(uint32(v1))+72))
 		t15 := int32(load32(mem, uint64(uint32(v1))+76))
-		m.Mfn275(v2+int32(76), t14, t15)
+		m.Mfn276(v2+int32(76), t14, t15)
 		mem = m.Mmemory
 		store16(mem, uint64(uint32(v2))+88, uint16(v5))
 		store64(mem, uint64(uint32(v2))+56, uint64(v7))
@@ -36730,21 +37803,21 @@ func (m *Module) Mfn2345(v0, v1 int32) int32 {
 		store64(mem, uint64(uint32(v2))+16, uint64(t18))
 		t19 := int64(load64(mem, uint64(uint32(v1))))
 		store64(mem, uint64(uint32(v2))+8, uint64(t19))
-		m.Mfn2343(v3, v6, v2+int32(8))
-		m.Mfn2344(v3)
+		m.Mfn2372(v3, v6, v2+int32(8))
+		m.Mfn2373(v3)
 	}
 l0:
 	m.Mg0 = v2 + int32(96)
 	return int32(0)
 }
-func (m *Module) Mfn2347(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn2376(v0, v1, v2, v3 int32) {
 	mem := m.Mmemory
 	t0 := int64(load64(mem, uint64(uint32(v1))+8))
 	store64(mem, uint64(uint32(v0))+8, uint64(t0))
 	t1 := int64(load64(mem, uint64(uint32(v1))))
 	store64(mem, uint64(uint32(v0)), uint64(t1))
 }
-func (m *Module) Mfn2348(v0, v1, v2 int32, v3 int64) int32 {
+func (m *Module) Mfn2377(v0, v1, v2 int32, v3 int64) int32 {
 	var v4, v5 int64
 	var v6 int32
 	mem := m.Mmemory
@@ -36773,7 +37846,7 @@ func (m *Module) Mfn2348(v0, v1, v2 int32, v3 int64) int32 {
 	}
 	store64(mem, uint64(uint32(t9)), uint64(p8))
 	{
-		t10 := m.Mfn1190(v0+int32(16), v1, v2)
+		t10 := m.Mfn1211(v0+int32(16), v1, v2)
 		mem = m.Mmemory
 		v0 = t10
 		if v0 == 0 {
@@ -36788,7 +37861,7 @@ func (m *Module) Mfn2348(v0, v1, v2 int32, v3 int64) int32 {
 l0:
 	return int32(0)
 }
-func (m *Module) Mfn2349(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn2378(v0, v1, v2, v3 int32) {
 	var v4, v5 int32
 	var v6, v7 int64
 	var v8, v9, v10, v11 int32
@@ -36803,7 +37876,7 @@ func (m *Module) Mfn2349(v0, v1, v2, v3 int32) {
 		if t1 == 0 {
 			goto l0
 		}
-		t2 := m.Mfn1182(v2, v3)
+		t2 := m.Mfn1203(v2, v3)
 		mem = m.Mmemory
 		v6 = t2
 		v7 = int64(uint64(v6)>>25) * int64(72340172838076673)
@@ -36832,7 +37905,7 @@ func (m *Module) Mfn2349(v0, v1, v2, v3 int32) {
 						goto l2
 					}
 					t8 := int32(load32(mem, uint64(uint32(v1+int32(-164)))))
-					t9 := m.Mfn3893(v2, t8, v3)
+					t9 := m.Mfn3925(v2, t8, v3)
 					mem = m.Mmemory
 					if t9 == 0 {
 						goto l3
@@ -36869,11 +37942,11 @@ func (m *Module) Mfn2349(v0, v1, v2, v3 int32) {
 		v5 = t15
 		t16 := int32(load32(mem, uint64(uint32(v1+int32(-76)))))
 		t17 := int32(load32(mem, uint64(uint32(v1+int32(-72)))))
-		m.Mfn275(v4+int32(64), t16, t17)
+		m.Mfn276(v4+int32(64), t16, t17)
 		mem = m.Mmemory
 		t18 := int32(load32(mem, uint64(uint32(v1+int32(-64)))))
 		t19 := int32(load32(mem, uint64(uint32(v1+int32(-60)))))
-		m.Mfn275(v4+int32(76), t18, t19)
+		m.Mfn276(v4+int32(76), t18, t19)
 		mem = m.Mmemory
 		store16(mem, uint64(uint32(v4))+88, uint16(v5))
 		store64(mem, uint64(uint32(v4))+56, uint64(v12))
@@ -36901,7 +37974,7 @@ l0:
 	store64(mem, uint64(uint32(v0))+80, uint64(t27))
 	m.Mg0 = v4 + int32(96)
 }
-func (m *Module) Mfn2351(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2380(v0, v1, v2 int32) int32 {
 	var v3, v4, v5, v6, v7, v8 int32
 	var v9, v10 int64
 	var v11, v12, v13, v14 int32
@@ -36944,7 +38017,7 @@ l4:
 l2:
 	v7 = v0 + int32(16)
 	v8 = v0 + int32(32)
-	t2 := m.Mfn1186(v5, v2)
+	t2 := m.Mfn1207(v5, v2)
 	mem = m.Mmemory
 	v9 = t2
 	v10 = int64(uint64(v9)>>25) * int64(72340172838076673)
@@ -36975,7 +38048,7 @@ l2:
 						goto l6
 					}
 					t8 := int32(load32(mem, uint64(uint32(v4+int32(-164)))))
-					t9 := m.Mfn3893(t8, v5, v2)
+					t9 := m.Mfn3925(t8, v5, v2)
 					mem = m.Mmemory
 					if t9 == 0 {
 						m.Mfn41(v6, v5, int32(1), int32(1))
@@ -37004,7 +38077,7 @@ l2:
 			if t11 != 0 {
 				goto l12
 			}
-			_ = m.Mfn1335(v7, v8)
+			_ = m.Mfn1357(v7, v8)
 			mem = m.Mmemory
 		}
 	l12:
@@ -37014,9 +38087,9 @@ l2:
 		v4 = v12
 		goto l11
 	l13:
-		t13 := int64(load64(mem, uint64(uint32(i32(0)))+293720))
+		t13 := int64(load64(mem, uint64(uint32(i32(0)))+293976))
 		store64(mem, uint64(uint32(v3))+24, uint64(t13))
-		t14 := int64(load64(mem, uint64(uint32(i32(0)))+293712))
+		t14 := int64(load64(mem, uint64(uint32(i32(0)))+293968))
 		store64(mem, uint64(uint32(v3))+16, uint64(t14))
 		{
 			t15 := int32(load32(mem, uint64(uint32(v7))))
@@ -37083,11 +38156,11 @@ l2:
 		t31 := int64(load64(mem, uint64(uint32(v3))+24))
 		store64(mem, uint64(uint32(v2))+24, uint64(t31))
 		v2 = v4 + int32(-32)
-		t32 := int64(load64(mem, uint64(uint32(i32(0)))+293712))
+		t32 := int64(load64(mem, uint64(uint32(i32(0)))+293968))
 		t33 := v2
 		v9 = t32
 		store64(mem, uint64(uint32(t33)), uint64(v9))
-		t34 := int64(load64(mem, uint64(uint32(i32(0)))+293720))
+		t34 := int64(load64(mem, uint64(uint32(i32(0)))+293976))
 		t35 := v2
 		v10 = t34
 		store64(mem, uint64(uint32(t35))+8, uint64(v10))
@@ -37101,7 +38174,7 @@ l11:
 	m.Mg0 = v3 + int32(32)
 	return v4 + int32(-152)
 }
-func (m *Module) Mfn2350(v0, v1, v2, v3 int32) int32 {
+func (m *Module) Mfn2379(v0, v1, v2, v3 int32) int32 {
 	var v4, v5, v6 int64
 	var v7 int32
 	mem := m.Mmemory
@@ -37131,7 +38204,7 @@ func (m *Module) Mfn2350(v0, v1, v2, v3 int32) int32 {
 		p9 = v6
 	}
 	store64(mem, uint64(uint32(t10)), uint64(p9))
-	t11 := m.Mfn2351(v0, v1, v2)
+	t11 := m.Mfn2380(v0, v1, v2)
 	mem = m.Mmemory
 	v2 = t11
 	v0 = v2 + int32(16)
@@ -37140,14 +38213,14 @@ func (m *Module) Mfn2350(v0, v1, v2, v3 int32) int32 {
 		if t12 == int32(-1) {
 			goto l0
 		}
-		m.Mfn1501(v0)
+		m.Mfn1523(v0)
 		mem = m.Mmemory
 	}
 l0:
 	memory_copy(mem, uint32(v0), uint32(v3), uint32(88))
 	return int32(0)
 }
-func (m *Module) Mfn2352(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2381(v0, v1, v2 int32) int32 {
 	var v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(160)
@@ -37155,7 +38228,7 @@ func (m *Module) Mfn2352(v0, v1, v2 int32) int32 {
 	mem := m.Mmemory
 	{
 		v4 = v0 + int32(16)
-		t1 := m.Mfn1190(v4, v1, v2)
+		t1 := m.Mfn1211(v4, v1, v2)
 		mem = m.Mmemory
 		v0 = t1
 		if v0 == 0 {
@@ -37190,19 +38263,19 @@ func (m *Module) Mfn2352(v0, v1, v2 int32) int32 {
 		if t8 != 0 {
 			goto l0
 		}
-		m.Mfn1189(v3+int32(8), v4, v1, v2)
+		m.Mfn1210(v3+int32(8), v4, v1, v2)
 		mem = m.Mmemory
 		t9 := int32(load32(mem, uint64(uint32(v3))+8))
 		if t9 == int32(-1) {
 			goto l0
 		}
-		m.Mfn1515(v3 + int32(8))
+		m.Mfn1537(v3 + int32(8))
 	}
 l0:
 	m.Mg0 = v3 + int32(160)
 	return int32(0)
 }
-func (m *Module) Mfn2353(v0, v1, v2, v3, v4 int32) {
+func (m *Module) Mfn2382(v0, v1, v2, v3, v4 int32) {
 	var v5, v6 int32
 	var v7, v8 int64
 	var v9, v10, v11, v12 int32
@@ -37217,7 +38290,7 @@ func (m *Module) Mfn2353(v0, v1, v2, v3, v4 int32) {
 		if t1 == 0 {
 			goto l0
 		}
-		t2 := m.Mfn1182(v2, v3)
+		t2 := m.Mfn1203(v2, v3)
 		mem = m.Mmemory
 		v7 = t2
 		v8 = int64(uint64(v7)>>25) * int64(72340172838076673)
@@ -37246,7 +38319,7 @@ func (m *Module) Mfn2353(v0, v1, v2, v3, v4 int32) {
 						goto l2
 					}
 					t8 := int32(load32(mem, uint64(uint32(v1+int32(-164)))))
-					t9 := m.Mfn3893(v2, t8, v3)
+					t9 := m.Mfn3925(v2, t8, v3)
 					mem = m.Mmemory
 					if t9 == 0 {
 						goto l3
@@ -37272,7 +38345,7 @@ func (m *Module) Mfn2353(v0, v1, v2, v3, v4 int32) {
 		if t11 == 0 {
 			goto l0
 		}
-		t12 := m.Mfn966(v4)
+		t12 := m.Mfn977(v4)
 		mem = m.Mmemory
 		v7 = t12
 		v8 = int64(uint64(v7)>>25) * int64(72340172838076673)
@@ -37341,11 +38414,11 @@ func (m *Module) Mfn2353(v0, v1, v2, v3, v4 int32) {
 		v3 = t31
 		t32 := int32(load32(mem, uint64(uint32(v1+int32(-28)))))
 		t33 := int32(load32(mem, uint64(uint32(v1+int32(-24)))))
-		m.Mfn275(v5+int32(64), t32, t33)
+		m.Mfn276(v5+int32(64), t32, t33)
 		mem = m.Mmemory
 		t34 := int32(load32(mem, uint64(uint32(v1+int32(-16)))))
 		t35 := int32(load32(mem, uint64(uint32(v1+int32(-12)))))
-		m.Mfn275(v5+int32(76), t34, t35)
+		m.Mfn276(v5+int32(76), t34, t35)
 		mem = m.Mmemory
 		store16(mem, uint64(uint32(v5))+88, uint16(v3))
 		store64(mem, uint64(uint32(v5))+56, uint64(v13))
@@ -37373,7 +38446,7 @@ l0:
 	store64(mem, uint64(uint32(v0))+80, uint64(t43))
 	m.Mg0 = v5 + int32(96)
 }
-func (m *Module) Mfn2354(v0, v1, v2, v3 int32) int32 {
+func (m *Module) Mfn2383(v0, v1, v2, v3 int32) int32 {
 	var v4 int32
 	var v5, v6, v7 int64
 	var v8, v9, v10, v11, v12 int32
@@ -37382,9 +38455,9 @@ func (m *Module) Mfn2354(v0, v1, v2, v3 int32) int32 {
 	t0 := m.Mg0
 	v4 = t0 - int32(128)
 	m.Mg0 = v4
-	t1 := m.Mfn2351(v0, v1, v2)
+	t1 := m.Mfn2380(v0, v1, v2)
 	v2 = t1
-	t2 := m.Mfn966(v3)
+	t2 := m.Mfn977(v3)
 	v5 = t2
 	mem := m.Mmemory
 	{
@@ -37392,7 +38465,7 @@ func (m *Module) Mfn2354(v0, v1, v2, v3 int32) int32 {
 		if t3 != 0 {
 			goto l0
 		}
-		_ = m.Mfn1341(v2+int32(104), v2+int32(120))
+		_ = m.Mfn1363(v2+int32(104), v2+int32(120))
 		mem = m.Mmemory
 	}
 l0:
@@ -37518,7 +38591,7 @@ l11:
 	m.Mg0 = v4 + int32(128)
 	return int32(0)
 }
-func (m *Module) Mfn2355(v0, v1, v2, v3 int32) int32 {
+func (m *Module) Mfn2384(v0, v1, v2, v3 int32) int32 {
 	var v4, v5 int32
 	var v6, v7 int64
 	var v8, v9, v10, v11, v12 int32
@@ -37530,13 +38603,13 @@ func (m *Module) Mfn2355(v0, v1, v2, v3 int32) int32 {
 	mem := m.Mmemory
 	{
 		v5 = v0 + int32(16)
-		t1 := m.Mfn1190(v5, v1, v2)
+		t1 := m.Mfn1211(v5, v1, v2)
 		mem = m.Mmemory
 		v0 = t1
 		if v0 == 0 {
 			goto l0
 		}
-		t2 := m.Mfn966(v3)
+		t2 := m.Mfn977(v3)
 		mem = m.Mmemory
 		v6 = t2
 		v7 = int64(uint64(v6)>>25) * int64(72340172838076673)
@@ -37648,19 +38721,19 @@ func (m *Module) Mfn2355(v0, v1, v2, v3 int32) int32 {
 		if t31 != 0 {
 			goto l0
 		}
-		m.Mfn1189(v4+int32(8), v5, v1, v2)
+		m.Mfn1210(v4+int32(8), v5, v1, v2)
 		mem = m.Mmemory
 		t32 := int32(load32(mem, uint64(uint32(v4))+8))
 		if t32 == int32(-1) {
 			goto l0
 		}
-		m.Mfn1515(v4 + int32(8))
+		m.Mfn1537(v4 + int32(8))
 	}
 l0:
 	m.Mg0 = v4 + int32(160)
 	return int32(0)
 }
-func (m *Module) Mfn2357(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn2386(v0, v1, v2, v3 int32) {
 	var v4 int32
 	var v5, v6 int64
 	var v7, v8, v9 int32
@@ -37672,7 +38745,7 @@ func (m *Module) Mfn2357(v0, v1, v2, v3 int32) {
 		if t0 == 0 {
 			goto l0
 		}
-		t1 := m.Mfn1182(v2, v3)
+		t1 := m.Mfn1203(v2, v3)
 		mem = m.Mmemory
 		v5 = t1
 		v6 = int64(uint64(v5)>>25) * int64(72340172838076673)
@@ -37701,7 +38774,7 @@ func (m *Module) Mfn2357(v0, v1, v2, v3 int32) {
 						goto l2
 					}
 					t7 := int32(load32(mem, uint64(uint32(v1+int32(-164)))))
-					t8 := m.Mfn3893(v2, t7, v3)
+					t8 := m.Mfn3925(v2, t7, v3)
 					mem = m.Mmemory
 					if t8 == 0 {
 						goto l3
@@ -37736,12 +38809,12 @@ l0:
 	store32(mem, uint64(uint32(v0))+4, uint32(v4))
 	store32(mem, uint64(uint32(v0)), uint32(1))
 }
-func (m *Module) Mfn2356(v0, v1, v2, v3, v4 int32) int32 {
+func (m *Module) Mfn2385(v0, v1, v2, v3, v4 int32) int32 {
 	var v5 int32
 	t0 := m.Mg0
 	v5 = t0 - int32(96)
 	m.Mg0 = v5
-	m.Mfn2357(v5+int32(24), v0, v1, v2)
+	m.Mfn2386(v5+int32(24), v0, v1, v2)
 	v1 = v5 + int32(32)
 	mem := m.Mmemory
 	{
@@ -37754,7 +38827,7 @@ func (m *Module) Mfn2356(v0, v1, v2, v3, v4 int32) int32 {
 			v0 = t2
 		l1:
 			{
-				m.Mfn1499(v5+int32(16), v1)
+				m.Mfn1521(v5+int32(16), v1)
 				mem = m.Mmemory
 				t3 := int32(load32(mem, uint64(uint32(v5))+16))
 				if t3 == 0 {
@@ -37800,7 +38873,7 @@ func (m *Module) Mfn2356(v0, v1, v2, v3, v4 int32) int32 {
 			v0 = t13
 		l5:
 			{
-				m.Mfn1499(v5+int32(8), v1)
+				m.Mfn1521(v5+int32(8), v1)
 				mem = m.Mmemory
 				t14 := int32(load32(mem, uint64(uint32(v5))+8))
 				if t14 == 0 {
@@ -37832,7 +38905,7 @@ func (m *Module) Mfn2356(v0, v1, v2, v3, v4 int32) int32 {
 		v1 = v5 + int32(64)
 	l6:
 		{
-			m.Mfn1499(v5, v1)
+			m.Mfn1521(v5, v1)
 			mem = m.Mmemory
 			t19 := int32(load32(mem, uint64(uint32(v5))))
 			if t19 == 0 {
@@ -37854,7 +38927,7 @@ l2:
 	m.Mg0 = v5 + int32(96)
 	return int32(0)
 }
-func (m *Module) Mfn2358(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn2387(v0, v1, v2, v3 int32) {
 	var v4, v5, v6 int64
 	var v7, v8, v9 int32
 	var v10 int64
@@ -37866,7 +38939,7 @@ func (m *Module) Mfn2358(v0, v1, v2, v3 int32) {
 		if t0 == 0 {
 			goto l0
 		}
-		t1 := m.Mfn1182(v2, v3)
+		t1 := m.Mfn1203(v2, v3)
 		mem = m.Mmemory
 		v5 = t1
 		v6 = int64(uint64(v5)>>25) * int64(72340172838076673)
@@ -37895,7 +38968,7 @@ func (m *Module) Mfn2358(v0, v1, v2, v3 int32) {
 						goto l2
 					}
 					t7 := int32(load32(mem, uint64(uint32(v11+int32(-164)))))
-					t8 := m.Mfn3893(v2, t7, v3)
+					t8 := m.Mfn3925(v2, t7, v3)
 					mem = m.Mmemory
 					if t8 == 0 {
 						goto l3
@@ -37924,12 +38997,12 @@ l0:
 	store32(mem, uint64(uint32(v0)), uint32(0))
 	store64(mem, uint64(uint32(v0))+8, uint64(v4))
 }
-func (m *Module) Mfn2359(v0, v1, v2, v3 int32, v4 int64) {
+func (m *Module) Mfn2388(v0, v1, v2, v3 int32, v4 int64) {
 	var v5 int32
 	t0 := m.Mg0
 	v5 = t0 - int32(16)
 	m.Mg0 = v5
-	m.Mfn2358(v5, v1, v2, v3)
+	m.Mfn2387(v5, v1, v2, v3)
 	v3 = int32(1)
 	mem := m.Mmemory
 	{
@@ -37956,13 +39029,13 @@ l1:
 	mem[uint64(uint32(v0))] = byte(v3)
 	m.Mg0 = v5 + int32(16)
 }
-func (m *Module) Mfn2360(v0, v1, v2, v3, v4 int32) int32 {
+func (m *Module) Mfn2389(v0, v1, v2, v3, v4 int32) int32 {
 	var v5, v6, v7, v8, v9, v10 int32
 	var v11 int64
 	t0 := m.Mg0
 	v5 = t0 - int32(112)
 	m.Mg0 = v5
-	m.Mfn2357(v5+int32(8), v0, v1, v2)
+	m.Mfn2386(v5+int32(8), v0, v1, v2)
 	mem := m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v5))+72))
 	v6 = t1
@@ -37992,7 +39065,7 @@ func (m *Module) Mfn2360(v0, v1, v2, v3, v4 int32) int32 {
 		store64(mem, uint64(uint32(v5))+88, uint64(t10))
 		store32(mem, uint64(uint32(v5))+108, uint32(v9))
 		store32(mem, uint64(uint32(v5))+104, uint32(v1))
-		m.Mfn1928(v5+int32(88), v8, v5+int32(80))
+		m.Mfn1956(v5+int32(88), v8, v5+int32(80))
 		mem = m.Mmemory
 	}
 l0:
@@ -38015,7 +39088,7 @@ l0:
 		store32(mem, uint64(uint32(v5))+100, uint32(v1+v0+int32(1)))
 		store32(mem, uint64(uint32(v5))+96, uint32(v1+int32(8)))
 		store64(mem, uint64(uint32(v5))+88, uint64((v11^int64(-1))&int64(-0x7f7f7f7f7f7f7f80)))
-		m.Mfn1928(v5+int32(88), v4, v5+int32(80))
+		m.Mfn1956(v5+int32(88), v4, v5+int32(80))
 		mem = m.Mmemory
 	}
 l1:
@@ -38029,13 +39102,13 @@ l1:
 		store64(mem, uint64(uint32(v5))+88, uint64(t16))
 		store32(mem, uint64(uint32(v5))+108, uint32(v7))
 		store32(mem, uint64(uint32(v5))+104, uint32(v2))
-		m.Mfn1928(v5+int32(88), v6, v5+int32(80))
+		m.Mfn1956(v5+int32(88), v6, v5+int32(80))
 	}
 l2:
 	m.Mg0 = v5 + int32(112)
 	return int32(0)
 }
-func (m *Module) Mfn2361(v0, v1, v2, v3, v4 int32) {
+func (m *Module) Mfn2390(v0, v1, v2, v3, v4 int32) {
 	var v5, v6, v7, v8, v9, v10 int32
 	var v11 int64
 	var v12, v13, v14, v15 int32
@@ -38045,7 +39118,7 @@ func (m *Module) Mfn2361(v0, v1, v2, v3, v4 int32) {
 	t0 := m.Mg0
 	v5 = t0 - int32(240)
 	m.Mg0 = v5
-	m.Mfn2357(v5+int32(160), v1, v2, v3)
+	m.Mfn2386(v5+int32(160), v1, v2, v3)
 	mem := m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v5))+228))
 	v6 = t1
@@ -38117,7 +39190,7 @@ l0:
 				if v3&int32(1) != 0 {
 					goto l2
 				}
-				m.Mfn1499(v5+int32(72), v22)
+				m.Mfn1521(v5+int32(72), v22)
 				mem = m.Mmemory
 				{
 					t19 := int32(load32(mem, uint64(uint32(v5))+72))
@@ -38167,7 +39240,7 @@ l0:
 			if t28 == 0 {
 				goto l1
 			}
-			m.Mfn1499(v5+int32(64), v21)
+			m.Mfn1521(v5+int32(64), v21)
 			mem = m.Mmemory
 			t29 := int32(load32(mem, uint64(uint32(v5))+64))
 			if t29 == 0 {
@@ -38198,7 +39271,7 @@ l0:
 				v3 = v3 + int32(-1)
 			l10:
 				{
-					m.Mfn1499(v5+int32(56), v4)
+					m.Mfn1521(v5+int32(56), v4)
 					mem = m.Mmemory
 					t34 := int32(load32(mem, uint64(uint32(v5))+56))
 					if t34 == 0 {
@@ -38250,7 +39323,7 @@ l0:
 				store64(mem, uint64(uint32(v5))+168, uint64((t45^int64(-1))&int64(-0x7f7f7f7f7f7f7f80)))
 			l13:
 				{
-					m.Mfn1499(v5+int32(48), v4)
+					m.Mfn1521(v5+int32(48), v4)
 					mem = m.Mmemory
 					t46 := int32(load32(mem, uint64(uint32(v5))+48))
 					if t46 == 0 {
@@ -38292,7 +39365,7 @@ l0:
 			v4 = v5 + int32(200)
 		l14:
 			{
-				m.Mfn1499(v5+int32(40), v4)
+				m.Mfn1521(v5+int32(40), v4)
 				mem = m.Mmemory
 				t55 := int32(load32(mem, uint64(uint32(v5))+40))
 				if t55 == 0 {
@@ -38350,7 +39423,7 @@ l1:
 				if v23&int32(1) != 0 {
 					goto l16
 				}
-				m.Mfn1499(v5+int32(32), v22)
+				m.Mfn1521(v5+int32(32), v22)
 				mem = m.Mmemory
 				{
 					t60 := int32(load32(mem, uint64(uint32(v5))+32))
@@ -38400,7 +39473,7 @@ l1:
 			if t69 == 0 {
 				goto l21
 			}
-			m.Mfn1499(v5+int32(24), v21)
+			m.Mfn1521(v5+int32(24), v21)
 			mem = m.Mmemory
 			t70 := int32(load32(mem, uint64(uint32(v5))+24))
 			if t70 == 0 {
@@ -38431,7 +39504,7 @@ l1:
 				v3 = v3 + int32(-1)
 			l24:
 				{
-					m.Mfn1499(v5+int32(16), v1)
+					m.Mfn1521(v5+int32(16), v1)
 					mem = m.Mmemory
 					t75 := int32(load32(mem, uint64(uint32(v5))+16))
 					if t75 == 0 {
@@ -38483,7 +39556,7 @@ l1:
 				store64(mem, uint64(uint32(v5))+168, uint64((t86^int64(-1))&int64(-0x7f7f7f7f7f7f7f80)))
 			l27:
 				{
-					m.Mfn1499(v5+int32(8), v1)
+					m.Mfn1521(v5+int32(8), v1)
 					mem = m.Mmemory
 					t87 := int32(load32(mem, uint64(uint32(v5))+8))
 					if t87 == 0 {
@@ -38525,7 +39598,7 @@ l1:
 			v1 = v5 + int32(200)
 		l28:
 			{
-				m.Mfn1499(v5, v1)
+				m.Mfn1521(v5, v1)
 				mem = m.Mmemory
 				t96 := int32(load32(mem, uint64(uint32(v5))))
 				if t96 == 0 {
@@ -38562,7 +39635,7 @@ l21:
 	store64(mem, uint64(uint32(v0)), uint64(v26))
 	m.Mg0 = v5 + int32(240)
 }
-func (m *Module) Mfn2362(v0, v1, v2, v3, v4 int32) {
+func (m *Module) Mfn2391(v0, v1, v2, v3, v4 int32) {
 	var v5, v6, v7 int64
 	var v8, v9, v10, v11 int32
 	var v12 int64
@@ -38573,7 +39646,7 @@ func (m *Module) Mfn2362(v0, v1, v2, v3, v4 int32) {
 		if t0 == 0 {
 			goto l11
 		}
-		t1 := m.Mfn1182(v2, v3)
+		t1 := m.Mfn1203(v2, v3)
 		mem = m.Mmemory
 		v6 = t1
 		v7 = int64(uint64(v6)>>25) * int64(72340172838076673)
@@ -38602,14 +39675,14 @@ func (m *Module) Mfn2362(v0, v1, v2, v3, v4 int32) {
 						goto l2
 					}
 					t7 := int32(load32(mem, uint64(uint32(v1+int32(-164)))))
-					t8 := m.Mfn3893(v2, t7, v3)
+					t8 := m.Mfn3925(v2, t7, v3)
 					mem = m.Mmemory
 					if t8 == 0 {
 						t10 := int32(load32(mem, uint64(uint32(v1+int32(-20)))))
 						if t10 == 0 {
 							goto l11
 						}
-						t11 := m.Mfn966(v4)
+						t11 := m.Mfn977(v4)
 						mem = m.Mmemory
 						v6 = t11
 						v7 = int64(uint64(v6)>>25) * int64(72340172838076673)
@@ -38692,7 +39765,7 @@ l11:
 	store64(mem, uint64(uint32(v0))+8, uint64(v6))
 	store64(mem, uint64(uint32(v0)), uint64(v5))
 }
-func (m *Module) Mfn2363(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn2392(v0, v1, v2, v3 int32) {
 	var v4, v5, v6 int64
 	var v7, v8, v9, v10 int32
 	var v11 int64
@@ -38703,7 +39776,7 @@ func (m *Module) Mfn2363(v0, v1, v2, v3 int32) {
 		if t0 == 0 {
 			goto l6
 		}
-		t1 := m.Mfn1182(v2, v3)
+		t1 := m.Mfn1203(v2, v3)
 		mem = m.Mmemory
 		v5 = t1
 		v6 = int64(uint64(v5)>>25) * int64(72340172838076673)
@@ -38732,7 +39805,7 @@ func (m *Module) Mfn2363(v0, v1, v2, v3 int32) {
 						goto l2
 					}
 					t7 := int32(load32(mem, uint64(uint32(v1+int32(-164)))))
-					t8 := m.Mfn3893(v2, t7, v3)
+					t8 := m.Mfn3925(v2, t7, v3)
 					mem = m.Mmemory
 					if t8 == 0 {
 						t10 := int32(load32(mem, uint64(uint32(v1+int32(-140)))))
@@ -38776,7 +39849,7 @@ l6:
 	store64(mem, uint64(uint32(v0))+8, uint64(v5))
 	store64(mem, uint64(uint32(v0)), uint64(v4))
 }
-func (m *Module) Mfn2364(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn2393(v0, v1, v2, v3 int32) {
 	var v4, v5, v6 int64
 	var v7, v8, v9 int32
 	var v10 int64
@@ -38788,7 +39861,7 @@ func (m *Module) Mfn2364(v0, v1, v2, v3 int32) {
 		if t0 == 0 {
 			goto l0
 		}
-		t1 := m.Mfn1182(v2, v3)
+		t1 := m.Mfn1203(v2, v3)
 		mem = m.Mmemory
 		v5 = t1
 		v6 = int64(uint64(v5)>>25) * int64(72340172838076673)
@@ -38817,7 +39890,7 @@ func (m *Module) Mfn2364(v0, v1, v2, v3 int32) {
 						goto l2
 					}
 					t7 := int32(load32(mem, uint64(uint32(v11+int32(-164)))))
-					t8 := m.Mfn3893(v2, t7, v3)
+					t8 := m.Mfn3925(v2, t7, v3)
 					mem = m.Mmemory
 					if t8 == 0 {
 						goto l3
@@ -38846,7 +39919,7 @@ l0:
 	store32(mem, uint64(uint32(v0)), uint32(0))
 	store64(mem, uint64(uint32(v0))+8, uint64(v4))
 }
-func (m *Module) Mfn2366(v0, v1, v2, v3, v4 int32) {
+func (m *Module) Mfn2395(v0, v1, v2, v3, v4 int32) {
 	var v5, v6, v7, v8 int32
 	mem := m.Mmemory
 	{
@@ -38984,7 +40057,7 @@ func (m *Module) Mfn2366(v0, v1, v2, v3, v4 int32) {
 		memory_copy(mem, uint32(v1+v3*int32(88)), uint32(v1+v2*int32(88)), uint32(v4))
 	}
 }
-func (m *Module) Mfn2365(v0, v1, v2, v3 int32, v4 int64) int32 {
+func (m *Module) Mfn2394(v0, v1, v2, v3 int32, v4 int64) int32 {
 	var v5, v6, v7, v8, v9, v10 int32
 	var v11 int64
 	var v12, v13 int32
@@ -38994,12 +40067,12 @@ func (m *Module) Mfn2365(v0, v1, v2, v3 int32, v4 int64) int32 {
 	t0 := m.Mg0
 	v5 = t0 - int32(16)
 	m.Mg0 = v5
-	t1 := m.Mfn2351(v0, v1, v2)
+	t1 := m.Mfn2380(v0, v1, v2)
 	v2 = t1
 	mem := m.Mmemory
 	t2 := int32(load32(mem, uint64(uint32(v3))+52))
 	t3 := int32(load32(mem, uint64(uint32(v3))+56))
-	m.Mfn275(v5+int32(4), t2, t3)
+	m.Mfn276(v5+int32(4), t2, t3)
 	mem = m.Mmemory
 	v6 = v2 + int32(152)
 	v7 = v2 + int32(136)
@@ -39011,7 +40084,7 @@ func (m *Module) Mfn2365(v0, v1, v2, v3 int32, v4 int64) int32 {
 	t7 := int32(load32(mem, uint64(uint32(v5))+12))
 	t8 := v9
 	v10 = t7
-	t9 := m.Mfn1186(t8, v10)
+	t9 := m.Mfn1207(t8, v10)
 	mem = m.Mmemory
 	v11 = t9
 	v12 = int32(v11)
@@ -39038,7 +40111,7 @@ func (m *Module) Mfn2365(v0, v1, v2, v3 int32, v4 int64) int32 {
 					goto l1
 				}
 				t13 := int32(load32(mem, uint64(uint32(v1+int32(-28)))))
-				t14 := m.Mfn3893(t13, v9, v10)
+				t14 := m.Mfn3925(t13, v9, v10)
 				mem = m.Mmemory
 				if t14 == 0 {
 					goto l2
@@ -39066,7 +40139,7 @@ func (m *Module) Mfn2365(v0, v1, v2, v3 int32, v4 int64) int32 {
 			if t16 != 0 {
 				goto l6
 			}
-			_ = m.Mfn1336(v7, v6)
+			_ = m.Mfn1358(v7, v6)
 			mem = m.Mmemory
 		}
 	l6:
@@ -39148,7 +40221,7 @@ l8:
 	store32(mem, uint64(uint32(v1)), uint32(t35+int32(1)))
 	t36 := int64(load64(mem, uint64(uint32(v3))+32))
 	v11 = t36
-	t37 := m.Mfn966(v3)
+	t37 := m.Mfn977(v3)
 	mem = m.Mmemory
 	v14 = t37
 	{
@@ -39156,7 +40229,7 @@ l8:
 		if t38 != 0 {
 			goto l12
 		}
-		_ = m.Mfn1343(v2+int32(120), v7)
+		_ = m.Mfn1365(v2+int32(120), v7)
 		mem = m.Mmemory
 	}
 l12:
@@ -39269,14 +40342,14 @@ l15:
 	store64(mem, uint64(uint32(v1+v9*int32(40)+int32(-8))), uint64(v11))
 	{
 		{
-			t67 := m.Mfn1318(v2, v11, v3)
+			t67 := m.Mfn1340(v2, v11, v3)
 			mem = m.Mmemory
 			v0 = t67
 			t68 := int32(load32(mem, uint64(uint32(v2))+12))
 			t69 := v0
 			v13 = t68
 			if uint32(t69) > uint32(v13) {
-				m.Mfn192(int32(481140), int32(39), int32(481160))
+				m.Mfn193(int32(482052), int32(39), int32(482072))
 				mem = m.Mmemory
 				panic("wasm2go: unreachable")
 			}
@@ -39289,7 +40362,7 @@ l15:
 			goto l25
 		}
 	l24:
-		m.Mfn1597(v2)
+		m.Mfn1619(v2)
 		mem = m.Mmemory
 		t72 := int32(load32(mem, uint64(uint32(v2))))
 		v1 = t72
@@ -39317,7 +40390,7 @@ l25:
 			t77 := int32(load32(mem, uint64(uint32(v2))+4))
 			t78 := v1
 			v10 = t77
-			m.Mfn2366(t78, v10, v7, v9, v0)
+			m.Mfn2395(t78, v10, v7, v9, v0)
 			mem = m.Mmemory
 			v0 = v9 + v0
 			goto l27
@@ -39340,7 +40413,7 @@ l25:
 		if uint32(v7) < uint32(v1) {
 			p85 = int32(0)
 		}
-		m.Mfn2366(t80, t81, t84, t86-p85, v9)
+		m.Mfn2395(t80, t81, t84, t86-p85, v9)
 		mem = m.Mmemory
 	}
 l27:
@@ -39355,7 +40428,7 @@ l27:
 	m.Mg0 = v5 + int32(16)
 	return int32(0)
 }
-func (m *Module) Mfn2367(v0, v1, v2, v3, v4 int32) {
+func (m *Module) Mfn2396(v0, v1, v2, v3, v4 int32) {
 	var v5, v6, v7 int32
 	var v8, v9 int64
 	var v10, v11, v12, v13 int32
@@ -39368,13 +40441,13 @@ func (m *Module) Mfn2367(v0, v1, v2, v3, v4 int32) {
 	mem := m.Mmemory
 	{
 		v7 = v1 + int32(16)
-		t1 := m.Mfn1190(v7, v2, v3)
+		t1 := m.Mfn1211(v7, v2, v3)
 		mem = m.Mmemory
 		v1 = t1
 		if v1 == 0 {
 			goto l0
 		}
-		t2 := m.Mfn966(v4)
+		t2 := m.Mfn977(v4)
 		mem = m.Mmemory
 		v8 = t2
 		v9 = int64(uint64(v8)>>25) * int64(72340172838076673)
@@ -39440,7 +40513,7 @@ func (m *Module) Mfn2367(v0, v1, v2, v3, v4 int32) {
 						t24 := int32(load32(mem, uint64(uint32(v1))+132))
 						store32(mem, uint64(uint32(v1))+132, uint32(t24+int32(-1)))
 						t25 := int64(load64(mem, uint64(uint32(v16+int32(-8)))))
-						t26 := m.Mfn1318(v1, t25, v4)
+						t26 := m.Mfn1340(v1, t25, v4)
 						mem = m.Mmemory
 						v4 = t26
 						t27 := int32(load32(mem, uint64(uint32(v1))+12))
@@ -39492,7 +40565,7 @@ func (m *Module) Mfn2367(v0, v1, v2, v3, v4 int32) {
 								}
 								v6 = t43 - p42
 								store32(mem, uint64(uint32(t41))+8, uint32(v6))
-								m.Mfn2366(v11, v15, v13, v6, v4)
+								m.Mfn2395(v11, v15, v13, v6, v4)
 								mem = m.Mmemory
 								goto l9
 							}
@@ -39505,7 +40578,7 @@ func (m *Module) Mfn2367(v0, v1, v2, v3, v4 int32) {
 							if uint32(v4) < uint32(v11) {
 								p46 = int32(0)
 							}
-							m.Mfn2366(t44, t45, t47-p46, v18, v6)
+							m.Mfn2395(t44, t45, t47-p46, v18, v6)
 							mem = m.Mmemory
 						}
 					l9:
@@ -39522,7 +40595,7 @@ func (m *Module) Mfn2367(v0, v1, v2, v3, v4 int32) {
 							if t48 == 0 {
 								goto l10
 							}
-							t49 := m.Mfn1186(v16, v12)
+							t49 := m.Mfn1207(v16, v12)
 							mem = m.Mmemory
 							v8 = t49
 							v9 = int64(uint64(v8)>>25) * int64(72340172838076673)
@@ -39551,7 +40624,7 @@ func (m *Module) Mfn2367(v0, v1, v2, v3, v4 int32) {
 											goto l12
 										}
 										t55 := int32(load32(mem, uint64(uint32(v11+int32(-28)))))
-										t56 := m.Mfn3893(v16, t55, v12)
+										t56 := m.Mfn3925(v16, t55, v12)
 										mem = m.Mmemory
 										if t56 == 0 {
 											v4 = v11 + int32(-8)
@@ -39563,7 +40636,7 @@ func (m *Module) Mfn2367(v0, v1, v2, v3, v4 int32) {
 											if v4 != 0 {
 												goto l16
 											}
-											t60 := m.Mfn1186(v16, v12)
+											t60 := m.Mfn1207(v16, v12)
 											mem = m.Mmemory
 											v8 = t60
 											v9 = int64(uint64(v8)>>25) * int64(72340172838076673)
@@ -39594,7 +40667,7 @@ func (m *Module) Mfn2367(v0, v1, v2, v3, v4 int32) {
 															goto l18
 														}
 														t67 := int32(load32(mem, uint64(uint32(v17+int32(-28)))))
-														t68 := m.Mfn3893(v16, t67, v12)
+														t68 := m.Mfn3925(v16, t67, v12)
 														mem = m.Mmemory
 														if t68 == 0 {
 															v11 = int32(128)
@@ -39701,13 +40774,13 @@ func (m *Module) Mfn2367(v0, v1, v2, v3, v4 int32) {
 		if t79 != 0 {
 			goto l0
 		}
-		m.Mfn1189(v5+int32(8), v7, v2, v3)
+		m.Mfn1210(v5+int32(8), v7, v2, v3)
 		mem = m.Mmemory
 		t80 := int32(load32(mem, uint64(uint32(v5))+8))
 		if t80 == int32(-1) {
 			goto l0
 		}
-		m.Mfn1515(v5 + int32(8))
+		m.Mfn1537(v5 + int32(8))
 		mem = m.Mmemory
 	}
 l0:
@@ -39715,7 +40788,7 @@ l0:
 	mem[uint64(uint32(v0))+1] = byte(v6)
 	m.Mg0 = v5 + int32(160)
 }
-func (m *Module) Mfn2369(v0, v1 int32) int32 {
+func (m *Module) Mfn2398(v0, v1 int32) int32 {
 	var v2, v3 int32
 	var v4 int64
 	var v5, v6 int32
@@ -39741,7 +40814,7 @@ func (m *Module) Mfn2369(v0, v1 int32) int32 {
 		t5 := int32(load32(mem, uint64(uint32(v1))+56))
 		t6 := v5
 		v6 = t5
-		t7 := m.Mfn1186(t6, v6)
+		t7 := m.Mfn1207(t6, v6)
 		mem = m.Mmemory
 		v7 = t7
 		v8 = int64(uint64(v7)>>25) * int64(72340172838076673)
@@ -39770,7 +40843,7 @@ func (m *Module) Mfn2369(v0, v1 int32) int32 {
 						goto l2
 					}
 					t13 := int32(load32(mem, uint64(uint32(v13+int32(-28)))))
-					t14 := m.Mfn3893(v5, t13, v6)
+					t14 := m.Mfn3925(v5, t13, v6)
 					mem = m.Mmemory
 					if t14 == 0 {
 						goto l3
@@ -39800,7 +40873,7 @@ l0:
 	t18 := m.Mt0[uint(t17)].(func(int32, int32, int64) int32)(v3, v1, v4)
 	return t18
 }
-func (m *Module) Mfn2368(v0, v1, v2, v3, v4 int32) int32 {
+func (m *Module) Mfn2397(v0, v1, v2, v3, v4 int32) int32 {
 	var v5 int32
 	var v6, v7 int64
 	var v8, v9, v10, v11 int32
@@ -39814,7 +40887,7 @@ func (m *Module) Mfn2368(v0, v1, v2, v3, v4 int32) int32 {
 		if t1 == 0 {
 			goto l0
 		}
-		t2 := m.Mfn1182(v1, v2)
+		t2 := m.Mfn1203(v1, v2)
 		mem = m.Mmemory
 		v6 = t2
 		v7 = int64(uint64(v6)>>25) * int64(72340172838076673)
@@ -39843,7 +40916,7 @@ func (m *Module) Mfn2368(v0, v1, v2, v3, v4 int32) int32 {
 						goto l2
 					}
 					t8 := int32(load32(mem, uint64(uint32(v0+int32(-164)))))
-					t9 := m.Mfn3893(v1, t8, v2)
+					t9 := m.Mfn3925(v1, t8, v2)
 					mem = m.Mmemory
 					if t9 == 0 {
 						goto l3
@@ -39926,7 +40999,7 @@ func (m *Module) Mfn2368(v0, v1, v2, v3, v4 int32) int32 {
 				v0 = v0 + int32(-88)
 				t20 := v5 + int32(4)
 				v2 = v2 + int32(88)
-				t21 := m.Mfn2369(t20, v2)
+				t21 := m.Mfn2398(t20, v2)
 				mem = m.Mmemory
 				if t21 == 0 {
 					goto l10
@@ -39937,7 +41010,7 @@ func (m *Module) Mfn2368(v0, v1, v2, v3, v4 int32) int32 {
 			v0 = v0 + int32(-88)
 			t22 := v5 + int32(4)
 			v2 = v2 + int32(88)
-			t23 := m.Mfn2369(t22, v2)
+			t23 := m.Mfn2398(t22, v2)
 			mem = m.Mmemory
 			if t23 == 0 {
 				goto l11
@@ -39948,7 +41021,7 @@ l0:
 	m.Mg0 = v5 + int32(16)
 	return int32(0)
 }
-func (m *Module) Mfn2370(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
+func (m *Module) Mfn2399(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 	var v6 int32
 	var v7, v8 int64
 	var v9, v10, v11, v12 int32
@@ -39963,7 +41036,7 @@ func (m *Module) Mfn2370(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 			if t1 == 0 {
 				goto l0
 			}
-			t2 := m.Mfn1182(v2, v3)
+			t2 := m.Mfn1203(v2, v3)
 			mem = m.Mmemory
 			v7 = t2
 			v8 = int64(uint64(v7)>>25) * int64(72340172838076673)
@@ -39992,11 +41065,11 @@ func (m *Module) Mfn2370(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 							goto l2
 						}
 						t8 := int32(load32(mem, uint64(uint32(v1+int32(-164)))))
-						t9 := m.Mfn3893(v2, t8, v3)
+						t9 := m.Mfn3925(v2, t8, v3)
 						mem = m.Mmemory
 						if t9 == 0 {
 							v9 = v1 + int32(-152)
-							t11 := m.Mfn1318(v9, v4, v5)
+							t11 := m.Mfn1340(v9, v4, v5)
 							mem = m.Mmemory
 							v2 = t11
 							t12 := int32(load32(mem, uint64(uint32(v1+int32(-140)))))
@@ -40005,7 +41078,7 @@ func (m *Module) Mfn2370(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 							if uint32(t13) > uint32(v3) {
 								store32(mem, uint64(uint32(v6))+24, uint32(v2))
 								store32(mem, uint64(uint32(v6))+20, uint32(0))
-								m.Mfn349(v6+int32(20), v3, int32(293076))
+								m.Mfn361(v6+int32(20), v3, int32(293332))
 								mem = m.Mmemory
 								panic("wasm2go: unreachable")
 							}
@@ -40084,7 +41157,7 @@ func (m *Module) Mfn2370(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 							if v10 != 0 {
 								t30 := int32(load32(mem, uint64(uint32(v3+int32(-24)))))
 								t31 := int32(load32(mem, uint64(uint32(v3+int32(-20)))))
-								m.Mfn275(v6+int32(20), t30, t31)
+								m.Mfn276(v6+int32(20), t30, t31)
 								mem = m.Mmemory
 								t32 := int32(load32(mem, uint64(uint32(v6))+28))
 								store32(mem, uint64(uint32(v1))+8, uint32(t32))
@@ -40107,7 +41180,7 @@ func (m *Module) Mfn2370(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 								}
 								t26 := int32(load32(mem, uint64(uint32(v11+int32(-24)))))
 								t27 := int32(load32(mem, uint64(uint32(v11+int32(-20)))))
-								m.Mfn275(v6+int32(20), t26, t27)
+								m.Mfn276(v6+int32(20), t26, t27)
 								mem = m.Mmemory
 								t28 := int32(load32(mem, uint64(uint32(v6))+28))
 								store32(mem, uint64(uint32(v1))+8, uint32(t28))
@@ -40152,7 +41225,7 @@ func (m *Module) Mfn2370(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 l16:
 	m.Mg0 = v6 + int32(32)
 }
-func (m *Module) Mfn2371(v0, v1, v2, v3, v4, v5 int32) {
+func (m *Module) Mfn2400(v0, v1, v2, v3, v4, v5 int32) {
 	var v6, v7, v8 int64
 	var v9, v10, v11, v12 int32
 	var v13 int64
@@ -40163,7 +41236,7 @@ func (m *Module) Mfn2371(v0, v1, v2, v3, v4, v5 int32) {
 		if t0 == 0 {
 			goto l11
 		}
-		t1 := m.Mfn1182(v2, v3)
+		t1 := m.Mfn1203(v2, v3)
 		mem = m.Mmemory
 		v7 = t1
 		v8 = int64(uint64(v7)>>25) * int64(72340172838076673)
@@ -40192,7 +41265,7 @@ func (m *Module) Mfn2371(v0, v1, v2, v3, v4, v5 int32) {
 						goto l2
 					}
 					t7 := int32(load32(mem, uint64(uint32(v1+int32(-164)))))
-					t8 := m.Mfn3893(v2, t7, v3)
+					t8 := m.Mfn3925(v2, t7, v3)
 					mem = m.Mmemory
 					if t8 == 0 {
 						t10 := int32(load32(mem, uint64(uint32(v1+int32(-4)))))
@@ -40201,7 +41274,7 @@ func (m *Module) Mfn2371(v0, v1, v2, v3, v4, v5 int32) {
 						}
 						t11 := int32(load32(mem, uint64(uint32(v1+int32(-12)))))
 						v10 = t11
-						t12 := m.Mfn1182(v4, v5)
+						t12 := m.Mfn1203(v4, v5)
 						mem = m.Mmemory
 						t13 := v10
 						v7 = t12
@@ -40229,7 +41302,7 @@ func (m *Module) Mfn2371(v0, v1, v2, v3, v4, v5 int32) {
 										goto l7
 									}
 									t18 := int32(load32(mem, uint64(uint32(v2+int32(-28)))))
-									t19 := m.Mfn3893(v4, t18, v5)
+									t19 := m.Mfn3925(v4, t18, v5)
 									mem = m.Mmemory
 									if t19 == 0 {
 										t21 := int64(load64(mem, uint64(uint32(v2+int32(-16)))))
@@ -40275,13 +41348,13 @@ l11:
 	store64(mem, uint64(uint32(v0))+8, uint64(v7))
 	store64(mem, uint64(uint32(v0)), uint64(v6))
 }
-func (m *Module) Mfn2372(v0, v1, v2, v3, v4 int32, v5 int64) int32 {
+func (m *Module) Mfn2401(v0, v1, v2, v3, v4 int32, v5 int64) int32 {
 	var v6, v7 int64
 	var v8, v9 int32
 	var v10 int64
 	mem := m.Mmemory
 	{
-		t0 := m.Mfn1190(v0+int32(16), v1, v2)
+		t0 := m.Mfn1211(v0+int32(16), v1, v2)
 		mem = m.Mmemory
 		v0 = t0
 		if v0 == 0 {
@@ -40291,7 +41364,7 @@ func (m *Module) Mfn2372(v0, v1, v2, v3, v4 int32, v5 int64) int32 {
 		if t1 == 0 {
 			goto l0
 		}
-		t2 := m.Mfn1182(v3, v4)
+		t2 := m.Mfn1203(v3, v4)
 		mem = m.Mmemory
 		v6 = t2
 		v7 = int64(uint64(v6)>>25) * int64(72340172838076673)
@@ -40320,7 +41393,7 @@ func (m *Module) Mfn2372(v0, v1, v2, v3, v4 int32, v5 int64) int32 {
 						goto l2
 					}
 					t8 := int32(load32(mem, uint64(uint32(v1+int32(-28)))))
-					t9 := m.Mfn3893(v3, t8, v4)
+					t9 := m.Mfn3925(v3, t8, v4)
 					mem = m.Mmemory
 					if t9 == 0 {
 						goto l3
@@ -40347,12 +41420,12 @@ func (m *Module) Mfn2372(v0, v1, v2, v3, v4 int32, v5 int64) int32 {
 l0:
 	return int32(0)
 }
-func (m *Module) Mfn2374(v0, v1 int32) {
+func (m *Module) Mfn2403(v0, v1 int32) {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(80)
 	m.Mg0 = v2
-	m.Mfn2323(v2+int32(20), v1)
+	m.Mfn2352(v2+int32(20), v1)
 	mem := m.Mmemory
 	{
 		{
@@ -40422,7 +41495,7 @@ func (m *Module) Mfn2374(v0, v1 int32) {
 		v1 = int32(1)
 	l8:
 		{
-			m.Mfn2323(v2+int32(68), v2+int32(32))
+			m.Mfn2352(v2+int32(68), v2+int32(32))
 			mem = m.Mmemory
 			t12 := int32(load32(mem, uint64(uint32(v2))+68))
 			if t12 == int32(-1) {
@@ -40441,7 +41514,7 @@ func (m *Module) Mfn2374(v0, v1 int32) {
 				if v6 != 0 {
 					p17 = v6
 				}
-				m.Mfn161(t15, t16, p17, int32(4), int32(12))
+				m.Mfn162(t15, t16, p17, int32(4), int32(12))
 				mem = m.Mmemory
 				t18 := int32(load32(mem, uint64(uint32(v2))+12))
 				v3 = t18
@@ -40467,7 +41540,7 @@ func (m *Module) Mfn2374(v0, v1 int32) {
 l5:
 	m.Mg0 = v2 + int32(80)
 }
-func (m *Module) Mfn2373(v0, v1 int32) {
+func (m *Module) Mfn2402(v0, v1 int32) {
 	var v2, v3 int32
 	var v4 int64
 	var v5 int32
@@ -40487,10 +41560,10 @@ func (m *Module) Mfn2373(v0, v1 int32) {
 	store32(mem, uint64(uint32(v2))+12, uint32(v3+v5+int32(1)))
 	store32(mem, uint64(uint32(v2))+8, uint32(v3+int32(8)))
 	store64(mem, uint64(uint32(v2)), uint64((v4^int64(-1))&int64(-0x7f7f7f7f7f7f7f80)))
-	m.Mfn2374(v0, v2)
+	m.Mfn2403(v0, v2)
 	m.Mg0 = v2 + int32(32)
 }
-func (m *Module) Mfn2377(v0, v1 int32) {
+func (m *Module) Mfn2406(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14, v15, v16 int32
 	var v17, v18 int64
 	var v19 int32
@@ -40611,7 +41684,7 @@ l0:
 				if v5 == 0 {
 					goto l9
 				}
-				m.Mfn3900(v2+int32(48), v17, int64(0), int64(10), int64(0))
+				m.Mfn3933(v2+int32(48), v17, int64(0), int64(10), int64(0))
 				mem = m.Mmemory
 				t26 := int64(load64(mem, uint64(uint32(v2))+56))
 				if t26 != int64(0) {
@@ -40691,7 +41764,7 @@ l0:
 							if v5 == 0 {
 								goto l18
 							}
-							m.Mfn3900(v2+int32(32), v18, int64(0), int64(10), int64(0))
+							m.Mfn3933(v2+int32(32), v18, int64(0), int64(10), int64(0))
 							mem = m.Mmemory
 							t34 := int64(load64(mem, uint64(uint32(v2))+40))
 							if t34 != int64(0) {
@@ -40788,7 +41861,7 @@ l0:
 								if v5 == 0 {
 									goto l29
 								}
-								m.Mfn3900(v2+int32(16), v18, int64(0), int64(10), int64(0))
+								m.Mfn3933(v2+int32(16), v18, int64(0), int64(10), int64(0))
 								mem = m.Mmemory
 								t44 := int64(load64(mem, uint64(uint32(v2))+24))
 								if t44 != int64(0) {
@@ -40964,7 +42037,7 @@ l0:
 								if v5 == 0 {
 									goto l47
 								}
-								m.Mfn3900(v2, v18, int64(0), int64(10), int64(0))
+								m.Mfn3933(v2, v18, int64(0), int64(10), int64(0))
 								mem = m.Mmemory
 								t66 := int64(load64(mem, uint64(uint32(v2))+8))
 								if t66 != int64(0) {
@@ -41034,19 +42107,19 @@ l0:
 							}
 						l51:
 							if v12 != 0 {
-								m.Mfn800(v2+int32(76), v12, v11)
+								m.Mfn812(v2+int32(76), v12, v11)
 								mem = m.Mmemory
 								{
 									if v14 == 0 {
 										goto l53
 									}
-									t75 := m.Mfn2378(v14, v13)
+									t75 := m.Mfn2407(v14, v13)
 									mem = m.Mmemory
 									v5 = t75
 									if v5&int32(1) != 0 {
 										goto l53
 									}
-									m.Mfn802(v2+int32(104), v10, v9)
+									m.Mfn814(v2+int32(104), v10, v9)
 									mem = m.Mmemory
 									t76 := int32(mem[uint64(uint32(v2))+104])
 									v8 = t76
@@ -41109,7 +42182,7 @@ l0:
 l3:
 	m.Mg0 = v2 + int32(160)
 }
-func (m *Module) Mfn2376(v0, v1, v2, v3, v4 int32) {
+func (m *Module) Mfn2405(v0, v1, v2, v3, v4 int32) {
 	var v5, v6, v7, v8, v9 int32
 	var v10, v11 int64
 	t0 := m.Mg0
@@ -41171,7 +42244,7 @@ func (m *Module) Mfn2376(v0, v1, v2, v3, v4 int32) {
 				if v7 == 0 {
 					goto l5
 				}
-				m.Mfn3900(v5, v10, int64(0), int64(10), int64(0))
+				m.Mfn3933(v5, v10, int64(0), int64(10), int64(0))
 				mem = m.Mmemory
 				t10 := int64(load64(mem, uint64(uint32(v5))+8))
 				if t10 != int64(0) {
@@ -41249,7 +42322,7 @@ func (m *Module) Mfn2376(v0, v1, v2, v3, v4 int32) {
 			v7 = t15 + v6
 		l15:
 			{
-				m.Mfn2377(v5+int32(192), v3)
+				m.Mfn2406(v5+int32(192), v3)
 				mem = m.Mmemory
 				v3 = v3 + int32(12)
 				t16 := int64(load64(mem, uint64(uint32(v5))+192))
@@ -41273,7 +42346,7 @@ func (m *Module) Mfn2376(v0, v1, v2, v3, v4 int32) {
 					v4 = int32(1)
 				l19:
 					{
-						m.Mfn2377(v5+int32(24), v3)
+						m.Mfn2406(v5+int32(24), v3)
 						mem = m.Mmemory
 						v3 = v3 + int32(12)
 						{
@@ -41292,7 +42365,7 @@ func (m *Module) Mfn2376(v0, v1, v2, v3, v4 int32) {
 							if v4 != t19 {
 								goto l20
 							}
-							m.Mfn161(v5+int32(180), v4, int32(1), int32(8), int32(112))
+							m.Mfn162(v5+int32(180), v4, int32(1), int32(8), int32(112))
 							mem = m.Mmemory
 							t20 := int32(load32(mem, uint64(uint32(v5))+184))
 							v6 = t20
@@ -41324,7 +42397,7 @@ func (m *Module) Mfn2376(v0, v1, v2, v3, v4 int32) {
 			v3 = int32(0)
 			v7 = int32(0)
 		l21:
-			m.Mfn1777(v5+int32(24), v7)
+			m.Mfn1804(v5+int32(24), v7)
 			mem = m.Mmemory
 			store32(mem, uint64(uint32(v5))+164, uint32(v4))
 			store32(mem, uint64(uint32(v5))+160, uint32(v6))
@@ -41338,18 +42411,18 @@ func (m *Module) Mfn2376(v0, v1, v2, v3, v4 int32) {
 			goto l22
 		}
 	l0:
-		t23 := m.Mfn1797(int32(297700), int32(7))
+		t23 := m.Mfn1824(int32(297956), int32(7))
 		mem = m.Mmemory
 		v3 = t23
 		store32(mem, uint64(uint32(v3))+20, uint32(67))
-		store32(mem, uint64(uint32(v3))+16, uint32(554492))
+		store32(mem, uint64(uint32(v3))+16, uint32(555236))
 		store32(mem, uint64(uint32(v0))+8, uint32(v3))
 		store64(mem, uint64(uint32(v0)), uint64(i64(-1)))
 	}
 l22:
 	m.Mg0 = v5 + int32(304)
 }
-func (m *Module) Mfn2375(v0, v1 int32) {
+func (m *Module) Mfn2404(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14, v15, v16, v17 int32
 	var v18 int64
 	t0 := m.Mg0
@@ -41442,7 +42515,7 @@ func (m *Module) Mfn2375(v0, v1 int32) {
 					}
 					t21 := int32(load32(mem, uint64(uint32(v12+int32(-8)))))
 					t22 := int32(load32(mem, uint64(uint32(v15+int32(-8)))))
-					t23 := m.Mfn3893(t21, t22, v11)
+					t23 := m.Mfn3925(t21, t22, v11)
 					mem = m.Mmemory
 					if t23 == 0 {
 						goto l3
@@ -41467,7 +42540,7 @@ func (m *Module) Mfn2375(v0, v1 int32) {
 			if uint32(v9) <= uint32(v3) {
 				goto l5
 			}
-			m.Mfn192(int32(583056), int32(19), int32(570920))
+			m.Mfn193(int32(583568), int32(19), int32(571420))
 			mem = m.Mmemory
 			panic("wasm2go: unreachable")
 		l5:
@@ -41578,11 +42651,11 @@ func (m *Module) Mfn2375(v0, v1 int32) {
 						}
 					}
 				l6:
-					t38 := m.Mfn1797(int32(297700), int32(7))
+					t38 := m.Mfn1824(int32(297956), int32(7))
 					mem = m.Mmemory
 					v10 = t38
 					store32(mem, uint64(uint32(v10))+20, uint32(67))
-					store32(mem, uint64(uint32(v10))+16, uint32(554492))
+					store32(mem, uint64(uint32(v10))+16, uint32(555236))
 					goto l15
 				}
 			l14:
@@ -41590,7 +42663,7 @@ func (m *Module) Mfn2375(v0, v1 int32) {
 				v10 = v5 + v10<<3
 				t40 := int32(load32(mem, uint64(uint32(v10))))
 				t41 := int32(load32(mem, uint64(uint32(v10))+4))
-				m.Mfn2376(t39, t40+int32(8), t41, v8, v9)
+				m.Mfn2405(t39, t40+int32(8), t41, v8, v9)
 				mem = m.Mmemory
 				t42 := int32(load32(mem, uint64(uint32(v2))+160))
 				v10 = t42
@@ -41606,7 +42679,7 @@ func (m *Module) Mfn2375(v0, v1 int32) {
 				if t44 == 0 {
 					goto l17
 				}
-				m.Mfn307(v4)
+				m.Mfn309(v4)
 				mem = m.Mmemory
 			}
 		l17:
@@ -41636,7 +42709,7 @@ l20:
 	store64(mem, uint64(uint32(v0)), uint64(v18))
 	m.Mg0 = v2 + int32(304)
 }
-func (m *Module) Mfn2391(v0, v1, v2 int32) {
+func (m *Module) Mfn2421(v0, v1, v2 int32) {
 	var v3 int32
 	var v4 int64
 	var v5 int32
@@ -41700,7 +42773,7 @@ func (m *Module) Mfn2391(v0, v1, v2 int32) {
 			if v2 == 0 {
 				goto l0
 			}
-			m.Mfn3900(v3, v4, int64(0), int64(10), int64(0))
+			m.Mfn3933(v3, v4, int64(0), int64(10), int64(0))
 			mem = m.Mmemory
 			t5 := int64(load64(mem, uint64(uint32(v3))+8))
 			if t5 != int64(0) {
@@ -41737,7 +42810,7 @@ l0:
 	store32(mem, uint64(uint32(v0))+8, uint32((v1-v2*int32(1000))&int32(0xffff)*int32(1000000)))
 	m.Mg0 = v3 + int32(16)
 }
-func (m *Module) Mfn2392(v0, v1, v2, v3, v4, v5, v6, v7 int32, v8, v9 int64) {
+func (m *Module) Mfn2422(v0, v1, v2, v3, v4, v5, v6, v7 int32, v8, v9 int64) {
 	var v10, v11, v12 int32
 	var v13 int64
 	var v14 int32
@@ -41857,7 +42930,7 @@ func (m *Module) Mfn2392(v0, v1, v2, v3, v4, v5, v6, v7 int32, v8, v9 int64) {
 				if v3 == 0 {
 					goto l13
 				}
-				m.Mfn3900(v10+int32(32), v13, int64(0), int64(10), int64(0))
+				m.Mfn3933(v10+int32(32), v13, int64(0), int64(10), int64(0))
 				mem = m.Mmemory
 				t12 := int64(load64(mem, uint64(uint32(v10))+40))
 				if t12 != int64(0) {
@@ -41902,12 +42975,12 @@ func (m *Module) Mfn2392(v0, v1, v2, v3, v4, v5, v6, v7 int32, v8, v9 int64) {
 				t16 := int32(mem[uint64(uint32(v11))+71])
 				v2 = t16
 				if uint32(v2) >= uint32(32) {
-					m.Mfn16(int32(0), v2, int32(31), int32(457812))
+					m.Mfn16(int32(0), v2, int32(31), int32(458348))
 					mem = m.Mmemory
 					panic("wasm2go: unreachable")
 				}
 				if uint32(v2) < uint32(5) {
-					m.Mfn182(int32(4), v2, int32(554476))
+					m.Mfn183(int32(4), v2, int32(555220))
 					mem = m.Mmemory
 					panic("wasm2go: unreachable")
 				}
@@ -41995,7 +43068,7 @@ func (m *Module) Mfn2392(v0, v1, v2, v3, v4, v5, v6, v7 int32, v8, v9 int64) {
 				v15 = t35
 				t37 := int64(uint64(v15) / uint64(1000))
 				v18 = t37
-				m.Mfn2292(t36, v18, int32(v15-v18*int64(1000))*int32(1000000), v16)
+				m.Mfn2321(t36, v18, int32(v15-v18*int64(1000))*int32(1000000), v16)
 				mem = m.Mmemory
 				t38 := int32(load32(mem, uint64(uint32(v10))+56))
 				v14 = t38
@@ -42097,7 +43170,7 @@ func (m *Module) Mfn2392(v0, v1, v2, v3, v4, v5, v6, v7 int32, v8, v9 int64) {
 					if v3 == 0 {
 						goto l30
 					}
-					m.Mfn3900(v10+int32(16), v13, int64(0), int64(10), int64(0))
+					m.Mfn3933(v10+int32(16), v13, int64(0), int64(10), int64(0))
 					mem = m.Mmemory
 					t58 := int64(load64(mem, uint64(uint32(v10))+24))
 					if t58 != int64(0) {
@@ -42138,7 +43211,7 @@ func (m *Module) Mfn2392(v0, v1, v2, v3, v4, v5, v6, v7 int32, v8, v9 int64) {
 					}
 				}
 			l30:
-				m.Mfn3900(v10, v15, int64(0), int64(1000000000), int64(0))
+				m.Mfn3933(v10, v15, int64(0), int64(1000000000), int64(0))
 				mem = m.Mmemory
 				store64(mem, uint64(uint32(v0))+24, uint64(v9))
 				store64(mem, uint64(uint32(v0))+16, uint64(v8))
@@ -42186,7 +43259,7 @@ l0:
 l33:
 	m.Mg0 = v10 + int32(64)
 }
-func (m *Module) Mfn2390(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
+func (m *Module) Mfn2420(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 	var v6 int32
 	var v7, v8, v9 int64
 	var v10, v11, v12, v13 int32
@@ -42195,7 +43268,7 @@ func (m *Module) Mfn2390(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 	m.Mg0 = v6
 	mem := m.Mmemory
 	mem[uint64(uint32(v6))+47] = byte(v5)
-	t1 := m.Mfn706()
+	t1 := m.Mfn718()
 	mem = m.Mmemory
 	v7 = t1
 	t2 := int64(load64(mem, uint64(uint32(v3))+72))
@@ -42203,7 +43276,7 @@ func (m *Module) Mfn2390(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 	v8 = t2
 	t4 := int64(uint64(v8) / uint64(1000))
 	v9 = t4
-	t5 := m.Mfn1696(t3, v9, int32(v8-v9*int64(1000))*int32(1000000))
+	t5 := m.Mfn1720(t3, v9, int32(v8-v9*int64(1000))*int32(1000000))
 	mem = m.Mmemory
 	v4 = t5
 	store64(mem, uint64(uint32(v6))+48, uint64(v7))
@@ -42223,7 +43296,7 @@ func (m *Module) Mfn2390(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 	store32(mem, uint64(uint32(v6))+140, uint32(v2))
 	store32(mem, uint64(uint32(v6))+136, uint32(v1))
 	store32(mem, uint64(uint32(v6))+132, uint32(32))
-	m.Mfn798(v6+int32(32), v6+int32(132))
+	m.Mfn810(v6+int32(32), v6+int32(132))
 	mem = m.Mmemory
 	{
 		{
@@ -42253,7 +43326,7 @@ func (m *Module) Mfn2390(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 							v2 = int32(1)
 						l5:
 							{
-								m.Mfn798(v6+int32(24), v6+int32(184))
+								m.Mfn810(v6+int32(24), v6+int32(184))
 								mem = m.Mmemory
 								t9 := int32(load32(mem, uint64(uint32(v6))+24))
 								v5 = t9
@@ -42286,18 +43359,18 @@ func (m *Module) Mfn2390(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 											}
 											t20 := int32(load32(mem, uint64(uint32(v2))))
 											if t20 == int32(1852141679) {
-												t81 := m.Mfn156(int32(5), int32(554559), int32(66), int32(292844), int32(61))
+												t81 := m.Mfn157(int32(5), int32(555303), int32(66), int32(293100), int32(61))
 												mem = m.Mmemory
 												v2 = t81
 												store32(mem, uint64(uint32(v2))+20, uint32(35))
-												store32(mem, uint64(uint32(v2))+16, uint32(554625))
+												store32(mem, uint64(uint32(v2))+16, uint32(555369))
 												goto l13
 											}
 											t21 := int32(load32(mem, uint64(uint32(v2))))
 											if t21 != int32(0x6c6c7566) {
 												goto l1
 											}
-											t22 := m.Mfn156(int32(11), int32(495304), int32(40), int32(495344), int32(73))
+											t22 := m.Mfn157(int32(11), int32(495872), int32(40), int32(495912), int32(73))
 											mem = m.Mmemory
 											v2 = t22
 											mem[uint64(uint32(v2))+80] = byte(i32(1))
@@ -42318,11 +43391,11 @@ func (m *Module) Mfn2390(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 												if t25^int32(1937072496)|(t26^int32(25701)) == 0 {
 													t91 := int32(load32(mem, uint64(uint32(v3))+8))
 													t92 := int32(load32(mem, uint64(uint32(v3))+12))
-													m.Mfn2391(v6+int32(184), t91, t92)
+													m.Mfn2421(v6+int32(184), t91, t92)
 													mem = m.Mmemory
 													t93 := int64(load64(mem, uint64(uint32(v6))+184))
 													t94 := int32(load32(mem, uint64(uint32(v6))+192))
-													t95 := m.Mfn1650(t93, t94)
+													t95 := m.Mfn1672(t93, t94)
 													mem = m.Mmemory
 													v2 = t95
 													goto l13
@@ -42342,14 +43415,14 @@ func (m *Module) Mfn2390(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 														t29 := int32(load32(mem, uint64(uint32(v3))+8))
 														t30 := int32(mem[uint64(uint32(t29))])
 														if t30 == int32(114) {
-															t32 := m.Mfn2288(int32(1))
+															t32 := m.Mfn2317(int32(1))
 															mem = m.Mmemory
 															v2 = t32
 															goto l13
 														}
 													}
 												l19:
-													t31 := m.Mfn2288(int32(2))
+													t31 := m.Mfn2317(int32(2))
 													mem = m.Mmemory
 													v2 = t31
 													goto l13
@@ -42393,10 +43466,10 @@ func (m *Module) Mfn2390(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 										t47 := int32(load32(mem, uint64(uint32(v3))+20))
 										t48 := v12
 										v13 = t47
-										m.Mfn2391(t46, t48, v13)
+										m.Mfn2421(t46, t48, v13)
 										mem = m.Mmemory
 										t49 := int64(load64(mem, uint64(uint32(v6))+184))
-										m.Mfn3900(v6, t49, int64(0), int64(1000000000), int64(0))
+										m.Mfn3933(v6, t49, int64(0), int64(1000000000), int64(0))
 										mem = m.Mmemory
 										t50 := int64(load64(mem, uint64(uint32(v6))))
 										t51 := v6 + int32(80)
@@ -42426,7 +43499,7 @@ func (m *Module) Mfn2390(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 										if uint64(v4) < uint64(v7) {
 											p65 = int64(-1)
 										}
-										m.Mfn2392(t51, t52, t53, t54, t55, t56, t57, t58, int64(3), p65)
+										m.Mfn2422(t51, t52, t53, t54, t55, t56, t57, t58, int64(3), p65)
 										mem = m.Mmemory
 										goto l21
 									case 3:
@@ -42458,11 +43531,11 @@ func (m *Module) Mfn2390(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 												{
 													t80 := int32(mem[uint64(uint32(v2))])
 													if t80 == int32(48) {
-														m.Mfn2392(v6+int32(80), v6+int32(64), v12, v10, int32(348947), int32(1), v11, v1, int64(2), v7)
+														m.Mfn2422(v6+int32(80), v6+int32(64), v12, v10, int32(0x55513), int32(1), v11, v1, int64(2), v7)
 														mem = m.Mmemory
 														goto l21
 													}
-													m.Mfn2392(v6+int32(80), v6+int32(64), v12, v10, v2, int32(1), v11, v1, int64(0), v7)
+													m.Mfn2422(v6+int32(80), v6+int32(64), v12, v10, v2, int32(1), v11, v1, int64(0), v7)
 													mem = m.Mmemory
 													goto l21
 												}
@@ -42471,7 +43544,7 @@ func (m *Module) Mfn2390(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 											t73 := int32(load32(mem, uint64(uint32(v3))+12))
 											t74 := int32(load32(mem, uint64(uint32(v3))+24))
 											t75 := int32(load32(mem, uint64(uint32(v3))+28))
-											m.Mfn2392(v6+int32(80), v6+int32(64), t72, t73, v2, v1, t74, t75, int64(0), v7)
+											m.Mfn2422(v6+int32(80), v6+int32(64), t72, t73, v2, v1, t74, t75, int64(0), v7)
 											mem = m.Mmemory
 											goto l21
 										}
@@ -42484,7 +43557,7 @@ func (m *Module) Mfn2390(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 									if v2 != t11 {
 										goto l4
 									}
-									m.Mfn161(v6+int32(172), v2, int32(1), int32(4), int32(8))
+									m.Mfn162(v6+int32(172), v2, int32(1), int32(4), int32(8))
 									mem = m.Mmemory
 									t12 := int32(load32(mem, uint64(uint32(v6))+176))
 									v10 = t12
@@ -42508,7 +43581,7 @@ func (m *Module) Mfn2390(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 				l16:
 					t83 := int32(load32(mem, uint64(uint32(v3))+8))
 					t84 := int32(load32(mem, uint64(uint32(v3))+12))
-					m.Mfn805(v6+int32(184), v2, v1, t83, t84)
+					m.Mfn817(v6+int32(184), v2, v1, t83, t84)
 					mem = m.Mmemory
 					v7 = int64(-1)
 					{
@@ -42558,24 +43631,24 @@ func (m *Module) Mfn2390(v0, v1, v2, v3 int32, v4 int64, v5 int32) {
 		m.Mfn41(v5, v3, int32(4), int32(8))
 		mem = m.Mmemory
 	l27:
-		t96 := m.Mfn1797(int32(319873), int32(7))
+		t96 := m.Mfn1824(int32(320385), int32(7))
 		mem = m.Mmemory
 		v2 = t96
 		store32(mem, uint64(uint32(v2))+20, uint32(67))
-		store32(mem, uint64(uint32(v2))+16, uint32(554492))
+		store32(mem, uint64(uint32(v2))+16, uint32(555236))
 		store32(mem, uint64(uint32(v0))+8, uint32(v2))
 		store64(mem, uint64(uint32(v0)), uint64(i64(-1)))
 	}
 l28:
 	m.Mg0 = v6 + int32(224)
 }
-func (m *Module) Mfn2389(v0, v1, v2, v3, v4 int32, v5 int64, v6 int32) {
+func (m *Module) Mfn2419(v0, v1, v2, v3, v4 int32, v5 int64, v6 int32) {
 	var v7 int32
 	var v8, v9, v10 int64
 	t0 := m.Mg0
 	v7 = t0 - int32(80)
 	m.Mg0 = v7
-	m.Mfn2390(v7, v2, v3, v4, v5, v6)
+	m.Mfn2420(v7, v2, v3, v4, v5, v6)
 	mem := m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v7))+8))
 	v6 = t1
@@ -42622,7 +43695,7 @@ func (m *Module) Mfn2389(v0, v1, v2, v3, v4 int32, v5 int64, v6 int32) {
 			v9 = t13
 			t17 := int64(uint64(v9) / uint64(1000))
 			v10 = t17
-			m.Mfn806(t14, t15, t16, v10, int32(v9-v10*int64(1000))*int32(1000000))
+			m.Mfn818(t14, t15, t16, v10, int32(v9-v10*int64(1000))*int32(1000000))
 			mem = m.Mmemory
 		}
 	l2:
@@ -42641,7 +43714,7 @@ func (m *Module) Mfn2389(v0, v1, v2, v3, v4 int32, v5 int64, v6 int32) {
 l1:
 	m.Mg0 = v7 + int32(80)
 }
-func (m *Module) Mfn2388(v0, v1 int32) {
+func (m *Module) Mfn2418(v0, v1 int32) {
 	var v2, v3, v4 int32
 	var v5 int64
 	var v6, v7, v8 int32
@@ -42656,7 +43729,7 @@ func (m *Module) Mfn2388(v0, v1 int32) {
 	v5 = int64(-1)
 l3:
 	{
-		m.Mfn798(v2, v1)
+		m.Mfn810(v2, v1)
 		mem = m.Mmemory
 		t2 := int32(load32(mem, uint64(uint32(v2))))
 		v6 = t2
@@ -42679,7 +43752,7 @@ l3:
 		t10 := int64(load64(mem, uint64(uint32(t9))))
 		t11 := int32(load32(mem, uint64(uint32(v1))+64))
 		t12 := int32(mem[uint64(uint32(t11))])
-		m.Mfn2389(v2+int32(48), t7+int32(8), v6, v8, t8+int32(8), t10, t12)
+		m.Mfn2419(v2+int32(48), t7+int32(8), v6, v8, t8+int32(8), t10, t12)
 		mem = m.Mmemory
 		t13 := int32(load32(mem, uint64(uint32(v2))+56))
 		v7 = t13
@@ -42694,7 +43767,7 @@ l3:
 				if t15 == 0 {
 					goto l2
 				}
-				m.Mfn307(v4)
+				m.Mfn309(v4)
 				mem = m.Mmemory
 			}
 		l2:
@@ -42716,7 +43789,7 @@ l0:
 	store64(mem, uint64(uint32(v0)), uint64(v5))
 	m.Mg0 = v2 + int32(96)
 }
-func (m *Module) Mfn2394(v0, v1, v2 int32, v3, v4 int64, v5 int32) {
+func (m *Module) Mfn2424(v0, v1, v2 int32, v3, v4 int64, v5 int32) {
 	var v6 int32
 	var v7 int64
 	var v8 int32
@@ -42735,7 +43808,7 @@ func (m *Module) Mfn2394(v0, v1, v2 int32, v3, v4 int64, v5 int32) {
 	v7 = t1
 	t3 := v7
 	v8 = int32(v3-v7*int64(1000)) * int32(1000000)
-	t4 := m.Mfn1696(t2, t3, v8)
+	t4 := m.Mfn1720(t2, t3, v8)
 	v9 = t4
 	v4 = int64(5)
 	mem := m.Mmemory
@@ -42779,7 +43852,7 @@ func (m *Module) Mfn2394(v0, v1, v2 int32, v3, v4 int64, v5 int32) {
 				t17 := v7
 				t18 := v8
 				v16 = float64(float64(uint32(int32(v15^v3)&int32(0xffff))) * float64(0.618034))
-				m.Mfn2292(t16, t17, t18, float64(v16-math.Trunc(v16)))
+				m.Mfn2321(t16, t17, t18, float64(v16-math.Trunc(v16)))
 				mem = m.Mmemory
 				{
 					{
@@ -42857,10 +43930,10 @@ func (m *Module) Mfn2394(v0, v1, v2 int32, v3, v4 int64, v5 int32) {
 					v7 = p39
 				}
 			l7:
-				m.Mfn3900(v6, v7, int64(0), int64(1000000000), int64(0))
+				m.Mfn3933(v6, v7, int64(0), int64(1000000000), int64(0))
 				mem = m.Mmemory
 				t40 := int32(load32(mem, uint64(uint32(v5))+40))
-				m.Mfn180(v12, t40)
+				m.Mfn181(v12, t40)
 				mem = m.Mmemory
 				m.Mfn41(v13, v12, int32(4), int32(12))
 				mem = m.Mmemory
@@ -42891,7 +43964,7 @@ func (m *Module) Mfn2394(v0, v1, v2 int32, v3, v4 int64, v5 int32) {
 				store64(mem, uint64(uint32(t42))+32, uint64(p48))
 				goto l8
 			case 4:
-				t49 := m.Mfn156(int32(11), int32(495304), int32(40), int32(495344), int32(73))
+				t49 := m.Mfn157(int32(11), int32(495872), int32(40), int32(495912), int32(73))
 				mem = m.Mmemory
 				v5 = t49
 				mem[uint64(uint32(v5))+80] = byte(i32(1))
@@ -42918,7 +43991,7 @@ func (m *Module) Mfn2394(v0, v1, v2 int32, v3, v4 int64, v5 int32) {
 		goto l8
 	l1:
 		t54 := int32(load16(mem, uint64(uint32(v5))+8))
-		t55 := m.Mfn2288(t54)
+		t55 := m.Mfn2317(t54)
 		mem = m.Mmemory
 		v5 = t55
 	}
@@ -42928,7 +44001,7 @@ l9:
 l8:
 	m.Mg0 = v6 + int32(32)
 }
-func (m *Module) Mfn2393(v0, v1 int32) {
+func (m *Module) Mfn2423(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14, v15 int32
 	var v16, v17 int64
 	t0 := m.Mg0
@@ -42983,7 +44056,7 @@ func (m *Module) Mfn2393(v0, v1 int32) {
 			t14 := int32(load32(mem, uint64(uint32(v3))))
 			t15 := int64(load64(mem, uint64(uint32(t14+int32(80)))))
 			t16 := int64(load64(mem, uint64(uint32(v6))))
-			m.Mfn2394(v2+int32(96), v7, t13, t15, t16, v11)
+			m.Mfn2424(v2+int32(96), v7, t13, t15, t16, v11)
 			mem = m.Mmemory
 			t17 := int32(load32(mem, uint64(uint32(v2))+104))
 			v8 = t17
@@ -42998,7 +44071,7 @@ func (m *Module) Mfn2393(v0, v1 int32) {
 					if t19 == 0 {
 						goto l3
 					}
-					m.Mfn307(v5)
+					m.Mfn309(v5)
 					mem = m.Mmemory
 				}
 			l3:
@@ -43031,7 +44104,7 @@ l1:
 	store64(mem, uint64(uint32(v0)), uint64(v16))
 	m.Mg0 = v2 + int32(144)
 }
-func (m *Module) Mfn2396(v0 int32) {
+func (m *Module) Mfn2426(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
@@ -43042,13 +44115,13 @@ func (m *Module) Mfn2396(v0 int32) {
 		t1 := int32(load32(mem, uint64(uint32(v0))+36))
 		v1 = t1
 		t2 := int32(load32(mem, uint64(uint32(v0))+40))
-		m.Mfn180(v1, t2)
+		m.Mfn181(v1, t2)
 		mem = m.Mmemory
 		t3 := int32(load32(mem, uint64(uint32(v0))+32))
 		m.Mfn41(t3, v1, int32(4), int32(12))
 	}
 }
-func (m *Module) Mfn2395(v0 int32) {
+func (m *Module) Mfn2425(v0 int32) {
 	var v1, v2, v3 int32
 	t0 := int32(load32(m.Mmemory, uint64(uint32(v0))+12))
 	v1 = t0
@@ -43061,7 +44134,7 @@ func (m *Module) Mfn2395(v0 int32) {
 		goto l0
 	}
 l1:
-	m.Mfn2396(v2)
+	m.Mfn2426(v2)
 	v2 = v2 + int32(48)
 	v3 = v3 + int32(-1)
 	if v3 != 0 {
@@ -43072,7 +44145,7 @@ l0:
 	t5 := int32(load32(m.Mmemory, uint64(uint32(v0))))
 	m.Mfn41(t4, t5, int32(8), int32(48))
 }
-func (m *Module) Mfn2397(v0, v1 int32) {
+func (m *Module) Mfn2427(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9 int32
 	mem := m.Mmemory
 	{
@@ -43106,7 +44179,7 @@ func (m *Module) Mfn2397(v0, v1 int32) {
 			if uint32(t9) <= uint32(t7-v5) {
 				goto l12
 			}
-			m.Mfn161(v0, v5, v4, int32(1), int32(1))
+			m.Mfn162(v0, v5, v4, int32(1), int32(1))
 			mem = m.Mmemory
 		}
 	l12:
@@ -43171,7 +44244,7 @@ func (m *Module) Mfn2397(v0, v1 int32) {
 						if uint32(v8) <= uint32(v6-v4) {
 							goto l7
 						}
-						m.Mfn161(v0, v4, v8, int32(1), int32(1))
+						m.Mfn162(v0, v4, v8, int32(1), int32(1))
 						mem = m.Mmemory
 					}
 				l7:
@@ -43199,7 +44272,7 @@ func (m *Module) Mfn2397(v0, v1 int32) {
 			if v6 != v4 {
 				goto l10
 			}
-			m.Mfn161(v0, v6, int32(1), int32(1), int32(1))
+			m.Mfn162(v0, v6, int32(1), int32(1), int32(1))
 			mem = m.Mmemory
 		l10:
 			t22 := int32(load32(mem, uint64(uint32(v0))+4))
@@ -43232,7 +44305,7 @@ func (m *Module) Mfn2397(v0, v1 int32) {
 		}
 	}
 }
-func (m *Module) Mfn2399(v0, v1 int32, v2 int64) {
+func (m *Module) Mfn2429(v0, v1 int32, v2 int64) {
 	var v3 int32
 	var v4 int64
 	var v5, v6 int32
@@ -43302,10 +44375,10 @@ l1:
 	store64(mem, uint64(uint32(v0)), uint64(v2))
 	return
 l2:
-	m.Mfn373(int32(572333), int32(30), int32(0x8bbcc))
+	m.Mfn385(int32(572837), int32(30), int32(572868))
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn2398(v0, v1 int32) {
+func (m *Module) Mfn2428(v0, v1 int32) {
 	var v2, v3 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(32)
@@ -43318,7 +44391,7 @@ func (m *Module) Mfn2398(v0, v1 int32) {
 	if v3 != int32(1) {
 		goto l0
 	}
-	m.Mfn277(v2+int32(8), int32(154268), int32(587316), int32(587348))
+	m.Mfn278(v2+int32(8), int32(154495), int32(587828), int32(587860))
 	mem = m.Mmemory
 	panic("wasm2go: unreachable")
 l0:
@@ -43328,14 +44401,14 @@ l0:
 	store64(mem, uint64(uint32(v2))+16, uint64(t3))
 	t4 := int64(load64(mem, uint64(uint32(v1))+136))
 	store64(mem, uint64(uint32(v2))+24, uint64(t4))
-	t5 := m.Mfn706()
+	t5 := m.Mfn718()
 	mem = m.Mmemory
-	m.Mfn2399(v0, v2+int32(8), t5)
+	m.Mfn2429(v0, v2+int32(8), t5)
 	mem = m.Mmemory
 	mem[uint64(uint32(v1))+40] = byte(i32(0))
 	m.Mg0 = v2 + int32(32)
 }
-func (m *Module) Mfn2400(v0, v1 int32) {
+func (m *Module) Mfn2430(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7 int32
 	var v8, v9, v10, v11 int64
 	t0 := m.Mg0
@@ -43416,7 +44489,7 @@ func (m *Module) Mfn2400(v0, v1 int32) {
 				if v6 == 0 {
 					goto l6
 				}
-				m.Mfn3900(v2+int32(16), v8, int64(0), int64(10), int64(0))
+				m.Mfn3933(v2+int32(16), v8, int64(0), int64(10), int64(0))
 				mem = m.Mmemory
 				t16 := int64(load64(mem, uint64(uint32(v2))+24))
 				if t16 != int64(0) {
@@ -43497,7 +44570,7 @@ func (m *Module) Mfn2400(v0, v1 int32) {
 				if v6 == 0 {
 					goto l13
 				}
-				m.Mfn3900(v2, v9, int64(0), int64(10), int64(0))
+				m.Mfn3933(v2, v9, int64(0), int64(10), int64(0))
 				mem = m.Mmemory
 				t26 := int64(load64(mem, uint64(uint32(v2))+8))
 				if t26 != int64(0) {
@@ -43569,11 +44642,11 @@ func (m *Module) Mfn2400(v0, v1 int32) {
 		l17:
 			t35 := int32(load32(mem, uint64(uint32(v1+int32(4)))))
 			t36 := int32(load32(mem, uint64(uint32(v1+int32(8)))))
-			m.Mfn275(v2+int32(80)+int32(4), t35, t36)
+			m.Mfn276(v2+int32(80)+int32(4), t35, t36)
 			mem = m.Mmemory
 			t37 := int32(load32(mem, uint64(uint32(v1))+16))
 			t38 := int32(load32(mem, uint64(uint32(v1))+20))
-			m.Mfn800(v2+int32(68), t37, t38)
+			m.Mfn812(v2+int32(68), t37, t38)
 			mem = m.Mmemory
 			t39 := int64(load64(mem, uint64(uint32(v2))+88))
 			store64(mem, uint64(uint32(v4))+8, uint64(t39))
@@ -43601,7 +44674,7 @@ l0:
 	store32(mem, uint64(uint32(v0))+8, uint32(v3))
 	m.Mg0 = v2 + int32(96)
 }
-func (m *Module) Mfn2401(v0, v1, v2 int32) {
+func (m *Module) Mfn2431(v0, v1, v2 int32) {
 	mem := m.Mmemory
 	if v2 == v1 {
 		return
@@ -43613,7 +44686,7 @@ l1:
 		t0 := int32(load32(mem, uint64(uint32(v1+int32(4)))))
 		v0 = t0
 		t1 := int32(load32(mem, uint64(uint32(v1+int32(8)))))
-		m.Mfn700(v0, t1)
+		m.Mfn712(v0, t1)
 		mem = m.Mmemory
 		t2 := int32(load32(mem, uint64(uint32(v1))))
 		m.Mfn41(t2, v0, int32(4), int32(4))
@@ -43625,7 +44698,7 @@ l1:
 		}
 	}
 }
-func (m *Module) Mfn2403(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn2433(v0, v1, v2, v3 int32) {
 	var v4, v5, v6, v7, v8, v9, v10, v11 int32
 	var v12 int64
 	t0 := m.Mg0
@@ -43704,7 +44777,7 @@ func (m *Module) Mfn2403(v0, v1, v2, v3 int32) {
 			v2 = v10 + v5
 			v3 = v11 - v5
 			if uint32(v3) > uint32(7) {
-				m.Mfn285(v4+int32(8), int32(32), v2, v3)
+				m.Mfn287(v4+int32(8), int32(32), v2, v3)
 				mem = m.Mmemory
 				t9 := int32(load32(mem, uint64(uint32(v4))+8))
 				if t9&int32(1) == 0 {
@@ -43765,7 +44838,7 @@ func (m *Module) Mfn2403(v0, v1, v2, v3 int32) {
 		if v2 != 0 {
 			p16 = v1
 		}
-		m.Mfn1850(t15, p14, p16)
+		m.Mfn1877(t15, p14, p16)
 		mem = m.Mmemory
 		{
 			t17 := int32(mem[uint64(uint32(v4))+16])
@@ -43839,7 +44912,7 @@ func (m *Module) Mfn2403(v0, v1, v2, v3 int32) {
 l2:
 	m.Mg0 = v4 + int32(32)
 }
-func (m *Module) Mfn2402(v0, v1 int32) {
+func (m *Module) Mfn2432(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	var v6 int64
 	t0 := m.Mg0
@@ -43866,7 +44939,7 @@ func (m *Module) Mfn2402(v0, v1 int32) {
 					t3 := int32(load32(mem, uint64(uint32(v4+int32(4)))))
 					t4 := int32(load32(mem, uint64(uint32(v4+int32(8)))))
 					t5 := int32(load32(mem, uint64(uint32(v2))+20))
-					m.Mfn2403(v2+int32(48), t3, t4, t5)
+					m.Mfn2433(v2+int32(48), t3, t4, t5)
 					mem = m.Mmemory
 					t6 := int32(load32(mem, uint64(uint32(v2))+56))
 					v4 = t6
@@ -43934,7 +45007,7 @@ func (m *Module) Mfn2402(v0, v1 int32) {
 						t22 := int32(load32(mem, uint64(uint32(v4+int32(4)))))
 						t23 := int32(load32(mem, uint64(uint32(v4+int32(8)))))
 						t24 := int32(load32(mem, uint64(uint32(v2))+12))
-						m.Mfn2403(v2+int32(48), t22, t23, t24)
+						m.Mfn2433(v2+int32(48), t22, t23, t24)
 						mem = m.Mmemory
 						t25 := int32(load32(mem, uint64(uint32(v2))+56))
 						v4 = t25
@@ -43972,7 +45045,7 @@ func (m *Module) Mfn2402(v0, v1 int32) {
 				t31 := int32(load32(mem, uint64(uint32(v4+int32(4)))))
 				t32 := int32(load32(mem, uint64(uint32(v4+int32(8)))))
 				t33 := int32(load32(mem, uint64(uint32(v2))+4))
-				m.Mfn2403(v2+int32(48), t31, t32, t33)
+				m.Mfn2433(v2+int32(48), t31, t32, t33)
 				mem = m.Mmemory
 				t34 := int32(load32(mem, uint64(uint32(v2))+56))
 				v4 = t34
@@ -44006,7 +45079,7 @@ l6:
 l8:
 	m.Mg0 = v2 + int32(80)
 }
-func (m *Module) Mfn2407(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2437(v0, v1, v2 int32) int32 {
 	var v3, v4, v5, v6, v7, v8, v9 int32
 	v3 = int32(0)
 	mem := m.Mmemory
@@ -44050,7 +45123,7 @@ func (m *Module) Mfn2407(v0, v1, v2 int32) int32 {
 				if uint32(v1) < uint32(v3) {
 					p6 = v1
 				}
-				t9 := m.Mfn3893(t7, t8, p6)
+				t9 := m.Mfn3925(t7, t8, p6)
 				mem = m.Mmemory
 				v9 = t9
 				p10 := v1 - v3
@@ -44089,7 +45162,7 @@ func (m *Module) Mfn2407(v0, v1, v2 int32) int32 {
 l0:
 	return v3
 }
-func (m *Module) Mfn2408(v0, v1, v2 int32) {
+func (m *Module) Mfn2438(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14, v15, v16, v17 int32
 	var v18, v19, v20, v21 int64
 	v3 = int32(-1)
@@ -44433,7 +45506,7 @@ func (m *Module) Mfn2408(v0, v1, v2 int32) {
 l0:
 	store32(mem, uint64(uint32(v0))+8, uint32(v3))
 }
-func (m *Module) Mfn2413(v0, v1 int32) {
+func (m *Module) Mfn2443(v0, v1 int32) {
 	var v2, v3, v4, v5, v6 int32
 	var v7, v8, v9, v10, v11 int64
 	var v12, v13, v14, v15, v16 int32
@@ -44537,7 +45610,7 @@ l1:
 				if uint32(v15) < uint32(v16) {
 					p21 = t20
 				}
-				t22 := m.Mfn3893(t16, t17, p21)
+				t22 := m.Mfn3925(t16, t17, p21)
 				mem = m.Mmemory
 				v14 = t22
 				p23 := v15 - v16
@@ -44563,7 +45636,7 @@ l1:
 			if uint32(v4) < uint32(v12) {
 				p29 = t28
 			}
-			t30 := m.Mfn3893(t24, t25, p29)
+			t30 := m.Mfn3925(t24, t25, p29)
 			mem = m.Mmemory
 			v15 = t30
 			p31 := v4 - v12
@@ -44607,7 +45680,7 @@ l1:
 				if uint32(v6) < uint32(v5) {
 					p41 = t40
 				}
-				t42 := m.Mfn3893(t36, t37, p41)
+				t42 := m.Mfn3925(t36, t37, p41)
 				mem = m.Mmemory
 				v12 = t42
 				p43 := v6 - v5
@@ -44637,7 +45710,7 @@ l1:
 			if uint32(v6) < uint32(v5) {
 				p49 = t48
 			}
-			t50 := m.Mfn3893(t44, t45, p49)
+			t50 := m.Mfn3925(t44, t45, p49)
 			mem = m.Mmemory
 			v12 = t50
 			p51 := v6 - v5
@@ -44678,7 +45751,7 @@ l2:
 	}
 	m.Mg0 = v2 + int32(32)
 }
-func (m *Module) Mfn2414(v0, v1, v2, v3 int32) int32 {
+func (m *Module) Mfn2444(v0, v1, v2, v3 int32) int32 {
 	var v4, v5 int32
 	var v6, v7, v8 int64
 	var v9 int32
@@ -44693,11 +45766,11 @@ func (m *Module) Mfn2414(v0, v1, v2, v3 int32) int32 {
 		t2 := t1 + v4
 		t3 := v0
 		v5 = v3 * int32(224)
-		t4 := m.Mfn2414(t0, t2, t3+v5, v3)
+		t4 := m.Mfn2444(t0, t2, t3+v5, v3)
 		v0 = t4
-		t5 := m.Mfn2414(v1, v1+v4, v1+v5, v3)
+		t5 := m.Mfn2444(v1, v1+v4, v1+v5, v3)
 		v1 = t5
-		t6 := m.Mfn2414(v2, v2+v4, v2+v5, v3)
+		t6 := m.Mfn2444(v2, v2+v4, v2+v5, v3)
 		v2 = t6
 	}
 l0:
@@ -44732,7 +45805,7 @@ l0:
 			if uint32(v3) < uint32(v4) {
 				p16 = t15
 			}
-			t17 := m.Mfn3893(t11, t12, p16)
+			t17 := m.Mfn3925(t11, t12, p16)
 			mem = m.Mmemory
 			v5 = t17
 			p18 := v3 - v4
@@ -44758,7 +45831,7 @@ l0:
 		if uint32(v3) < uint32(v4) {
 			p24 = t23
 		}
-		t25 := m.Mfn3893(t19, t20, p24)
+		t25 := m.Mfn3925(t19, t20, p24)
 		mem = m.Mmemory
 		v5 = t25
 		p26 := v3 - v4
@@ -44796,7 +45869,7 @@ l2:
 			if uint32(v4) < uint32(v5) {
 				p35 = t34
 			}
-			t36 := m.Mfn3893(t30, t31, p35)
+			t36 := m.Mfn3925(t30, t31, p35)
 			mem = m.Mmemory
 			v9 = t36
 			p37 := v4 - v5
@@ -44822,7 +45895,7 @@ l2:
 		if uint32(v4) < uint32(v5) {
 			p43 = t42
 		}
-		t44 := m.Mfn3893(t38, t39, p43)
+		t44 := m.Mfn3925(t38, t39, p43)
 		mem = m.Mmemory
 		v9 = t44
 		p45 := v4 - v5
@@ -44861,7 +45934,7 @@ l5:
 				if uint32(v0) < uint32(v4) {
 					p52 = t51
 				}
-				t53 := m.Mfn3893(t47, t48, p52)
+				t53 := m.Mfn3925(t47, t48, p52)
 				mem = m.Mmemory
 				v5 = t53
 				p54 := v0 - v4
@@ -44887,7 +45960,7 @@ l5:
 			if uint32(v0) < uint32(v4) {
 				p60 = t59
 			}
-			t61 := m.Mfn3893(t55, t56, p60)
+			t61 := m.Mfn3925(t55, t56, p60)
 			v5 = t61
 			p62 := v0 - v4
 			if v5 != 0 {
@@ -44905,7 +45978,7 @@ l5:
 l7:
 	return v0
 }
-func (m *Module) Mfn2416(v0, v1 int32) {
+func (m *Module) Mfn2446(v0, v1 int32) {
 	var v2, v3 int64
 	var v4, v5, v6, v7, v8, v9, v10, v11, v12, v13 int32
 	mem := m.Mmemory
@@ -44939,7 +46012,7 @@ func (m *Module) Mfn2416(v0, v1 int32) {
 			if uint32(v5) < uint32(v6) {
 				p9 = t8
 			}
-			t10 := m.Mfn3893(t4, t5, p9)
+			t10 := m.Mfn3925(t4, t5, p9)
 			mem = m.Mmemory
 			v7 = t10
 			p11 := v5 - v6
@@ -44965,7 +46038,7 @@ func (m *Module) Mfn2416(v0, v1 int32) {
 		if uint32(v5) < uint32(v6) {
 			p17 = t16
 		}
-		t18 := m.Mfn3893(t12, t13, p17)
+		t18 := m.Mfn3925(t12, t13, p17)
 		mem = m.Mmemory
 		v7 = t18
 		p19 := v5 - v6
@@ -45005,7 +46078,7 @@ l1:
 			if uint32(v5) < uint32(v6) {
 				p29 = t28
 			}
-			t30 := m.Mfn3893(t24, t25, p29)
+			t30 := m.Mfn3925(t24, t25, p29)
 			mem = m.Mmemory
 			v7 = t30
 			p31 := v5 - v6
@@ -45031,7 +46104,7 @@ l1:
 		if uint32(v5) < uint32(v6) {
 			p37 = t36
 		}
-		t38 := m.Mfn3893(t32, t33, p37)
+		t38 := m.Mfn3925(t32, t33, p37)
 		mem = m.Mmemory
 		v7 = t38
 		p39 := v5 - v6
@@ -45085,7 +46158,7 @@ l4:
 			if uint32(v4) < uint32(v9) {
 				p53 = t52
 			}
-			t54 := m.Mfn3893(t48, t49, p53)
+			t54 := m.Mfn3925(t48, t49, p53)
 			mem = m.Mmemory
 			v8 = t54
 			p55 := v4 - v9
@@ -45111,7 +46184,7 @@ l4:
 		if uint32(v4) < uint32(v9) {
 			p61 = t60
 		}
-		t62 := m.Mfn3893(t56, t57, p61)
+		t62 := m.Mfn3925(t56, t57, p61)
 		mem = m.Mmemory
 		v8 = t62
 		p63 := v4 - v9
@@ -45151,7 +46224,7 @@ l7:
 			if uint32(v4) < uint32(v9) {
 				p73 = t72
 			}
-			t74 := m.Mfn3893(t68, t69, p73)
+			t74 := m.Mfn3925(t68, t69, p73)
 			mem = m.Mmemory
 			v10 = t74
 			p75 := v4 - v9
@@ -45177,7 +46250,7 @@ l7:
 		if uint32(v4) < uint32(v9) {
 			p81 = t80
 		}
-		t82 := m.Mfn3893(t76, t77, p81)
+		t82 := m.Mfn3925(t76, t77, p81)
 		mem = m.Mmemory
 		v10 = t82
 		p83 := v4 - v9
@@ -45237,7 +46310,7 @@ l10:
 			if uint32(v11) < uint32(v12) {
 				p99 = t98
 			}
-			t100 := m.Mfn3893(t94, t95, p99)
+			t100 := m.Mfn3925(t94, t95, p99)
 			mem = m.Mmemory
 			v13 = t100
 			p101 := v11 - v12
@@ -45263,7 +46336,7 @@ l10:
 		if uint32(v11) < uint32(v12) {
 			p107 = t106
 		}
-		t108 := m.Mfn3893(t102, t103, p107)
+		t108 := m.Mfn3925(t102, t103, p107)
 		mem = m.Mmemory
 		v13 = t108
 		p109 := v11 - v12
@@ -45330,7 +46403,7 @@ l13:
 	t133 := int64(load64(mem, uint64(uint32(v0))+24))
 	store64(mem, uint64(uint32(v1))+120, uint64(t133))
 }
-func (m *Module) Mfn2410(v0, v1 int32) {
+func (m *Module) Mfn2440(v0, v1 int32) {
 	var v2 int64
 	var v3 int32
 	var v4 int64
@@ -45370,7 +46443,7 @@ func (m *Module) Mfn2410(v0, v1 int32) {
 				if uint32(v5) < uint32(v7) {
 					p10 = t9
 				}
-				t11 := m.Mfn3893(t7, t5, p10)
+				t11 := m.Mfn3925(t7, t5, p10)
 				mem = m.Mmemory
 				v8 = t11
 				p12 := v5 - v7
@@ -45411,7 +46484,7 @@ func (m *Module) Mfn2410(v0, v1 int32) {
 		if uint32(v9) < uint32(v7) {
 			p23 = t22
 		}
-		t24 := m.Mfn3893(t20, t18, p23)
+		t24 := m.Mfn3925(t20, t18, p23)
 		mem = m.Mmemory
 		v8 = t24
 		p25 := v9 - v7
@@ -45456,7 +46529,7 @@ l10:
 				if uint32(v5) < uint32(v7) {
 					p39 = t38
 				}
-				t40 := m.Mfn3893(t37, t35, p39)
+				t40 := m.Mfn3925(t37, t35, p39)
 				mem = m.Mmemory
 				v8 = t40
 				p41 := v5 - v7
@@ -45474,7 +46547,7 @@ l10:
 					if uint32(v9) < uint32(v7) {
 						p46 = t45
 					}
-					t47 := m.Mfn3893(t44, t42, p46)
+					t47 := m.Mfn3925(t44, t42, p46)
 					mem = m.Mmemory
 					v8 = t47
 					p48 := v9 - v7
@@ -45526,7 +46599,7 @@ l11:
 	store32(mem, uint64(uint32(v1))+8, uint32(v11))
 	store64(mem, uint64(uint32(v1)), uint64(v2))
 }
-func (m *Module) Mfn2415(v0, v1 int32) {
+func (m *Module) Mfn2445(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14, v15 int32
 	var v16, v17 int64
 	t0 := m.Mg0
@@ -45547,9 +46620,9 @@ func (m *Module) Mfn2415(v0, v1 int32) {
 			if uint32(v1) < uint32(8) {
 				goto l1
 			}
-			m.Mfn2416(v0, v2)
+			m.Mfn2446(v0, v2)
 			mem = m.Mmemory
-			m.Mfn2416(v6, v7)
+			m.Mfn2446(v6, v7)
 			mem = m.Mmemory
 			v3 = int32(4)
 			goto l2
@@ -45614,7 +46687,7 @@ func (m *Module) Mfn2415(v0, v1 int32) {
 				store64(mem, uint64(uint32(v6))+8, uint64(t19))
 				t20 := int64(load64(mem, uint64(uint32(v5))))
 				store64(mem, uint64(uint32(v6)), uint64(t20))
-				m.Mfn2410(v14, v6)
+				m.Mfn2440(v14, v6)
 				mem = m.Mmemory
 				v5 = v5 + int32(32)
 				v6 = v6 + int32(32)
@@ -45667,7 +46740,7 @@ func (m *Module) Mfn2415(v0, v1 int32) {
 					if uint32(v13) < uint32(v3) {
 						p31 = t30
 					}
-					t32 := m.Mfn3893(t26, t27, p31)
+					t32 := m.Mfn3925(t26, t27, p31)
 					mem = m.Mmemory
 					v10 = t32
 					p33 := v13 - v3
@@ -45693,7 +46766,7 @@ func (m *Module) Mfn2415(v0, v1 int32) {
 				if uint32(v13) < uint32(v3) {
 					p39 = t38
 				}
-				t40 := m.Mfn3893(t34, t35, p39)
+				t40 := m.Mfn3925(t34, t35, p39)
 				mem = m.Mmemory
 				v10 = t40
 				p41 := v13 - v3
@@ -45757,7 +46830,7 @@ func (m *Module) Mfn2415(v0, v1 int32) {
 					if uint32(v3) < uint32(v12) {
 						p59 = t58
 					}
-					t60 := m.Mfn3893(t54, t55, p59)
+					t60 := m.Mfn3925(t54, t55, p59)
 					mem = m.Mmemory
 					v8 = t60
 					p61 := v3 - v12
@@ -45783,7 +46856,7 @@ func (m *Module) Mfn2415(v0, v1 int32) {
 				if uint32(v3) < uint32(v12) {
 					p67 = t66
 				}
-				t68 := m.Mfn3893(t62, t63, p67)
+				t68 := m.Mfn3925(t62, t63, p67)
 				mem = m.Mmemory
 				v8 = t68
 				p69 := v3 - v12
@@ -45867,13 +46940,13 @@ func (m *Module) Mfn2415(v0, v1 int32) {
 			goto l0
 		}
 	l14:
-		m.Mfn567()
+		m.Mfn580()
 		panic("wasm2go: unreachable")
 	}
 l0:
 	m.Mg0 = v2 + int32(1552)
 }
-func (m *Module) Mfn2412(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn2442(v0, v1, v2, v3 int32) {
 	var v4, v5, v6, v7 int32
 	var v8, v9 int64
 	var v10, v11 int32
@@ -45894,7 +46967,7 @@ l47:
 		if v3 != 0 {
 			goto l1
 		}
-		m.Mfn2413(v0, v1)
+		m.Mfn2443(v0, v1)
 		mem = m.Mmemory
 		goto l2
 	l1:
@@ -45907,7 +46980,7 @@ l47:
 				if uint32(v1) < uint32(64) {
 					goto l3
 				}
-				t2 := m.Mfn2414(v0, v7, v6, v5)
+				t2 := m.Mfn2444(v0, v7, v6, v5)
 				mem = m.Mmemory
 				v5 = t2
 				goto l4
@@ -45943,7 +47016,7 @@ l47:
 					if uint32(v5) < uint32(v10) {
 						p12 = t11
 					}
-					t13 := m.Mfn3893(t7, t8, p12)
+					t13 := m.Mfn3925(t7, t8, p12)
 					mem = m.Mmemory
 					v11 = t13
 					p14 := v5 - v10
@@ -45969,7 +47042,7 @@ l47:
 				if uint32(v5) < uint32(v10) {
 					p20 = t19
 				}
-				t21 := m.Mfn3893(t15, t16, p20)
+				t21 := m.Mfn3925(t15, t16, p20)
 				mem = m.Mmemory
 				v11 = t21
 				p22 := v5 - v10
@@ -46007,7 +47080,7 @@ l47:
 					if uint32(v5) < uint32(v11) {
 						p31 = t30
 					}
-					t32 := m.Mfn3893(t26, t27, p31)
+					t32 := m.Mfn3925(t26, t27, p31)
 					mem = m.Mmemory
 					v13 = t32
 					p33 := v5 - v11
@@ -46033,7 +47106,7 @@ l47:
 				if uint32(v5) < uint32(v11) {
 					p39 = t38
 				}
-				t40 := m.Mfn3893(t34, t35, p39)
+				t40 := m.Mfn3925(t34, t35, p39)
 				mem = m.Mmemory
 				v13 = t40
 				p41 := v5 - v11
@@ -46072,7 +47145,7 @@ l47:
 					if uint32(v5) < uint32(v11) {
 						p48 = t47
 					}
-					t49 := m.Mfn3893(t43, t44, p48)
+					t49 := m.Mfn3925(t43, t44, p48)
 					mem = m.Mmemory
 					v13 = t49
 					p50 := v5 - v11
@@ -46098,7 +47171,7 @@ l47:
 				if uint32(v5) < uint32(v11) {
 					p56 = t55
 				}
-				t57 := m.Mfn3893(t51, t52, p56)
+				t57 := m.Mfn3925(t51, t52, p56)
 				mem = m.Mmemory
 				v13 = t57
 				p58 := v5 - v11
@@ -46153,7 +47226,7 @@ l47:
 						if uint32(v5) < uint32(v10) {
 							p69 = t68
 						}
-						t70 := m.Mfn3893(t64, t65, p69)
+						t70 := m.Mfn3925(t64, t65, p69)
 						mem = m.Mmemory
 						v11 = t70
 						p71 := v5 - v10
@@ -46183,7 +47256,7 @@ l47:
 					if uint32(v5) < uint32(v10) {
 						p77 = t76
 					}
-					t78 := m.Mfn3893(t72, t73, p77)
+					t78 := m.Mfn3925(t72, t73, p77)
 					mem = m.Mmemory
 					v11 = t78
 					p79 := v5 - v10
@@ -46284,7 +47357,7 @@ l47:
 							if uint32(v28) < uint32(v19) {
 								p110 = v28
 							}
-							t111 := m.Mfn3893(t107, t109, p110)
+							t111 := m.Mfn3925(t107, t109, p110)
 							mem = m.Mmemory
 							v29 = t111
 							p112 := v28 - v19
@@ -46307,7 +47380,7 @@ l47:
 						if uint32(v6) < uint32(v17) {
 							p116 = v6
 						}
-						t117 := m.Mfn3893(t113, t115, p116)
+						t117 := m.Mfn3925(t113, t115, p116)
 						mem = m.Mmemory
 						v28 = t117
 						p118 := v6 - v17
@@ -46383,7 +47456,7 @@ l47:
 							if uint32(v13) < uint32(v19) {
 								p133 = v13
 							}
-							t134 := m.Mfn3893(t130, t132, p133)
+							t134 := m.Mfn3925(t130, t132, p133)
 							mem = m.Mmemory
 							v16 = t134
 							p135 := v13 - v19
@@ -46406,7 +47479,7 @@ l47:
 						if uint32(v6) < uint32(v17) {
 							p139 = v6
 						}
-						t140 := m.Mfn3893(t136, t138, p139)
+						t140 := m.Mfn3925(t136, t138, p139)
 						mem = m.Mmemory
 						v13 = t140
 						p141 := v6 - v17
@@ -46465,7 +47538,7 @@ l47:
 						if uint32(v24) < uint32(v19) {
 							p152 = v24
 						}
-						t155 := m.Mfn3893(t153, t154, p152)
+						t155 := m.Mfn3925(t153, t154, p152)
 						mem = m.Mmemory
 						v6 = t155
 						p156 := v24 - v19
@@ -46486,7 +47559,7 @@ l47:
 					if uint32(v21) < uint32(v17) {
 						p157 = v21
 					}
-					t160 := m.Mfn3893(t158, t159, p157)
+					t160 := m.Mfn3925(t158, t159, p157)
 					mem = m.Mmemory
 					v6 = t160
 					p161 := v21 - v17
@@ -46547,7 +47620,7 @@ l47:
 				store64(mem, uint64(uint32(v6))+8, uint64(t176))
 				t177 := int64(load64(mem, uint64(uint32(v4))))
 				store64(mem, uint64(uint32(v6)), uint64(t177))
-				m.Mfn2412(v0, v7, v2, v3)
+				m.Mfn2442(v0, v7, v2, v3)
 				mem = m.Mmemory
 				v1 = v1 + (v7 ^ int32(-1))
 				v0 = v6 + int32(32)
@@ -46645,7 +47718,7 @@ l47:
 						if uint32(v19) < uint32(v28) {
 							p210 = t209
 						}
-						t211 := m.Mfn3893(t208, t206, p210)
+						t211 := m.Mfn3925(t208, t206, p210)
 						mem = m.Mmemory
 						v29 = t211
 						p212 := v19 - v28
@@ -46669,7 +47742,7 @@ l47:
 					if uint32(v17) < uint32(v6) {
 						p217 = t216
 					}
-					t218 := m.Mfn3893(t215, t213, p217)
+					t218 := m.Mfn3925(t215, t213, p217)
 					mem = m.Mmemory
 					v28 = t218
 					p219 := v17 - v6
@@ -46747,7 +47820,7 @@ l47:
 						if uint32(v19) < uint32(v13) {
 							p236 = t235
 						}
-						t237 := m.Mfn3893(t234, t232, p236)
+						t237 := m.Mfn3925(t234, t232, p236)
 						mem = m.Mmemory
 						v16 = t237
 						p238 := v19 - v13
@@ -46771,7 +47844,7 @@ l47:
 					if uint32(v17) < uint32(v6) {
 						p243 = t242
 					}
-					t244 := m.Mfn3893(t241, t239, p243)
+					t244 := m.Mfn3925(t241, t239, p243)
 					mem = m.Mmemory
 					v13 = t244
 					p245 := v17 - v6
@@ -46830,7 +47903,7 @@ l47:
 					if uint32(v19) < uint32(v2) {
 						p256 = v19
 					}
-					t259 := m.Mfn3893(t257, t258, p256)
+					t259 := m.Mfn3925(t257, t258, p256)
 					mem = m.Mmemory
 					v6 = t259
 					p260 := v19 - v2
@@ -46851,7 +47924,7 @@ l47:
 				if uint32(v17) < uint32(v24) {
 					p261 = v17
 				}
-				t264 := m.Mfn3893(t262, t263, p261)
+				t264 := m.Mfn3925(t262, t263, p261)
 				mem = m.Mmemory
 				v6 = t264
 				p265 := v17 - v24
@@ -46924,14 +47997,14 @@ l47:
 		}
 	}
 l0:
-	m.Mfn2415(v0, v1)
+	m.Mfn2445(v0, v1)
 	goto l2
 l32:
 	panic("wasm2go: unreachable")
 l2:
 	m.Mg0 = v4 + int32(32)
 }
-func (m *Module) Mfn2409(v0, v1 int32) {
+func (m *Module) Mfn2439(v0, v1 int32) {
 	var v2, v3 int64
 	var v4, v5, v6, v7, v8, v9, v10 int32
 	mem := m.Mmemory
@@ -46953,7 +48026,7 @@ func (m *Module) Mfn2409(v0, v1 int32) {
 			if uint32(v4) < uint32(v5) {
 				p9 = t8
 			}
-			t10 := m.Mfn3893(t4, t5, p9)
+			t10 := m.Mfn3925(t4, t5, p9)
 			mem = m.Mmemory
 			v6 = t10
 			p11 := v4 - v5
@@ -46973,7 +48046,7 @@ func (m *Module) Mfn2409(v0, v1 int32) {
 				if uint32(v4) < uint32(v5) {
 					p17 = t16
 				}
-				t18 := m.Mfn3893(t12, t13, p17)
+				t18 := m.Mfn3925(t12, t13, p17)
 				mem = m.Mmemory
 				v6 = t18
 				p19 := v4 - v5
@@ -47021,7 +48094,7 @@ l10:
 				if uint32(v8) < uint32(v9) {
 					p27 = t26
 				}
-				t28 := m.Mfn3893(t22, t23, p27)
+				t28 := m.Mfn3925(t22, t23, p27)
 				mem = m.Mmemory
 				v10 = t28
 				p29 := v8 - v9
@@ -47042,7 +48115,7 @@ l10:
 					if uint32(v8) < uint32(v5) {
 						p35 = t34
 					}
-					t36 := m.Mfn3893(t30, t31, p35)
+					t36 := m.Mfn3925(t30, t31, p35)
 					mem = m.Mmemory
 					v9 = t36
 					p37 := v8 - v5
@@ -47102,7 +48175,7 @@ l17:
 				if uint32(v8) < uint32(v9) {
 					p46 = t45
 				}
-				t47 := m.Mfn3893(t41, t42, p46)
+				t47 := m.Mfn3925(t41, t42, p46)
 				mem = m.Mmemory
 				v10 = t47
 				p48 := v8 - v9
@@ -47122,7 +48195,7 @@ l17:
 					if uint32(v8) < uint32(v5) {
 						p54 = t53
 					}
-					t55 := m.Mfn3893(t49, t50, p54)
+					t55 := m.Mfn3925(t49, t50, p54)
 					mem = m.Mmemory
 					v9 = t55
 					p56 := v8 - v5
@@ -47196,9 +48269,9 @@ l20:
 	}
 	return
 l19:
-	m.Mfn2412(v0, v1, int32(0), int32(bits.LeadingZeros32(uint32(v1|int32(1))))<<1^int32(62))
+	m.Mfn2442(v0, v1, int32(0), int32(bits.LeadingZeros32(uint32(v1|int32(1))))<<1^int32(62))
 }
-func (m *Module) Mfn2411(v0 int32, v1 int64, v2, v3 int32) {
+func (m *Module) Mfn2441(v0 int32, v1 int64, v2, v3 int32) {
 	var v4, v5 int32
 	var v6 int64
 	t0 := m.Mg0
@@ -47206,24 +48279,24 @@ func (m *Module) Mfn2411(v0 int32, v1 int64, v2, v3 int32) {
 	m.Mg0 = v4
 	mem := m.Mmemory
 	{
-		t1 := m.Mfn2407(int32(298293), int32(8), v3)
+		t1 := m.Mfn2437(int32(298549), int32(8), v3)
 		mem = m.Mmemory
 		v5 = t1
-		p2 := int32(580504)
+		p2 := int32(581016)
 		if v5 != 0 {
 			p2 = v5
 		}
-		t3 := m.Mfn2407(int32(298301), int32(6), p2)
+		t3 := m.Mfn2437(int32(298557), int32(6), p2)
 		mem = m.Mmemory
 		v5 = t3
-		p4 := int32(580504)
+		p4 := int32(581016)
 		if v5 != 0 {
 			p4 = v5
 		}
-		t5 := m.Mfn2407(int32(298307), int32(11), p4)
+		t5 := m.Mfn2437(int32(298563), int32(11), p4)
 		mem = m.Mmemory
 		v5 = t5
-		p6 := int32(580504)
+		p6 := int32(581016)
 		if v5 != 0 {
 			p6 = v5
 		}
@@ -47231,10 +48304,10 @@ func (m *Module) Mfn2411(v0 int32, v1 int64, v2, v3 int32) {
 		if t7 != int32(5) {
 			goto l0
 		}
-		t8 := m.Mfn2407(int32(298318), int32(4), v3)
+		t8 := m.Mfn2437(int32(298574), int32(4), v3)
 		mem = m.Mmemory
 		v3 = t8
-		p9 := int32(580504)
+		p9 := int32(581016)
 		if v3 != 0 {
 			p9 = v3
 		}
@@ -47245,7 +48318,7 @@ func (m *Module) Mfn2411(v0 int32, v1 int64, v2, v3 int32) {
 		}
 		t11 := int32(load32(mem, uint64(uint32(v3))+8))
 		t12 := int32(load32(mem, uint64(uint32(v3))+12))
-		m.Mfn2408(v4, t11, t12)
+		m.Mfn2438(v4, t11, t12)
 		mem = m.Mmemory
 		t13 := int32(load32(mem, uint64(uint32(v4))+8))
 		v3 = t13
@@ -47285,7 +48358,7 @@ l0:
 	store64(mem, uint64(uint32(v0)), uint64(v1))
 	m.Mg0 = v4 + int32(16)
 }
-func (m *Module) Mfn2406(v0, v1 int32) {
+func (m *Module) Mfn2436(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	var v6 int64
 	var v7, v8 int32
@@ -47299,25 +48372,25 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 	t0 := m.Mg0
 	v2 = t0 - int32(272)
 	m.Mg0 = v2
-	t1 := m.Mfn2407(int32(294733), int32(8), v1)
+	t1 := m.Mfn2437(int32(294989), int32(8), v1)
 	v3 = t1
-	t2 := m.Mfn2407(int32(298322), int32(4), v1)
+	t2 := m.Mfn2437(int32(298578), int32(4), v1)
 	v4 = t2
-	p3 := int32(580504)
+	p3 := int32(581016)
 	if v3 != 0 {
 		p3 = v3
 	}
 	v5 = p3
-	t4 := m.Mfn2407(int32(294760), int32(11), v5)
+	t4 := m.Mfn2437(int32(295016), int32(11), v5)
 	v3 = t4
 	mem := m.Mmemory
 	{
 		{
 			{
-				t5 := m.Mfn2407(int32(459464), int32(17), v5)
+				t5 := m.Mfn2437(int32(460000), int32(17), v5)
 				mem = m.Mmemory
 				v1 = t5
-				p6 := int32(580504)
+				p6 := int32(581016)
 				if v1 != 0 {
 					p6 = v1
 				}
@@ -47328,7 +48401,7 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 				}
 				t8 := int32(load32(mem, uint64(uint32(v1))+8))
 				t9 := int32(load32(mem, uint64(uint32(v1))+12))
-				m.Mfn2408(v2+int32(160), t8, t9)
+				m.Mfn2438(v2+int32(160), t8, t9)
 				mem = m.Mmemory
 				t10 := int32(load32(mem, uint64(uint32(v2))+168))
 				v1 = t10
@@ -47337,7 +48410,7 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 				}
 			}
 		l0:
-			t11 := m.Mfn156(int32(11), int32(508328), int32(60), int32(508388), int32(82))
+			t11 := m.Mfn157(int32(11), int32(508896), int32(60), int32(508956), int32(82))
 			mem = m.Mmemory
 			v1 = t11
 			store64(mem, uint64(uint32(v0)), uint64(2))
@@ -47350,13 +48423,13 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 				t12 := int64(load64(mem, uint64(uint32(v2))+160))
 				v6 = t12
 				if v6 == int64(-1) {
-					m.Mfn373(int32(572333), int32(30), int32(0x8bbcc))
+					m.Mfn385(int32(572837), int32(30), int32(572868))
 					mem = m.Mmemory
 					panic("wasm2go: unreachable")
 				}
-				m.Mfn3900(v2, v6+int64(1), int64(0), int64(1000000), int64(0))
+				m.Mfn3933(v2, v6+int64(1), int64(0), int64(1000000), int64(0))
 				mem = m.Mmemory
-				p13 := int32(580504)
+				p13 := int32(581016)
 				if v3 != 0 {
 					p13 = v3
 				}
@@ -47378,7 +48451,7 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 				v6 = t18
 				t19 := int64(load64(mem, uint64(uint32(v2))+8))
 				v9 = t19
-				m.Mfn2402(v2+int32(128), v2+int32(32))
+				m.Mfn2432(v2+int32(128), v2+int32(32))
 				mem = m.Mmemory
 				{
 					{
@@ -47412,7 +48485,7 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 						v3 = int32(1)
 					l8:
 						{
-							m.Mfn2402(v2+int32(240), v2+int32(160))
+							m.Mfn2432(v2+int32(240), v2+int32(160))
 							mem = m.Mmemory
 							t26 := int32(load32(mem, uint64(uint32(v2))+248))
 							if t26 == int32(-1) {
@@ -47423,7 +48496,7 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 								if v3 != t27 {
 									goto l7
 								}
-								m.Mfn161(v2+int32(116), v3, int32(1), int32(8), int32(32))
+								m.Mfn162(v2+int32(116), v3, int32(1), int32(8), int32(32))
 								mem = m.Mmemory
 								t28 := int32(load32(mem, uint64(uint32(v2))+120))
 								v10 = t28
@@ -47460,7 +48533,7 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 					if uint32(v1) < uint32(21) {
 						goto l10
 					}
-					m.Mfn2409(v3, v1)
+					m.Mfn2439(v3, v1)
 					mem = m.Mmemory
 					goto l9
 				l10:
@@ -47468,7 +48541,7 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 					v1 = int32(32)
 				l11:
 					{
-						m.Mfn2410(v3, v3+v1)
+						m.Mfn2440(v3, v3+v1)
 						mem = m.Mmemory
 						t38 := v11
 						v1 = v1 + int32(32)
@@ -47479,17 +48552,17 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 				}
 			l9:
 				{
-					t39 := m.Mfn2407(int32(297933), int32(4), v5)
+					t39 := m.Mfn2437(int32(298189), int32(4), v5)
 					mem = m.Mmemory
 					v1 = t39
-					p40 := int32(580504)
+					p40 := int32(581016)
 					if v1 != 0 {
 						p40 = v1
 					}
 					v1 = p40
 					t41 := int32(mem[uint64(uint32(v1))])
 					if t41 != int32(3) {
-						t45 := m.Mfn156(int32(11), int32(508328), int32(60), int32(508388), int32(82))
+						t45 := m.Mfn157(int32(11), int32(508896), int32(60), int32(508956), int32(82))
 						mem = m.Mmemory
 						v1 = t45
 						store64(mem, uint64(uint32(v0)), uint64(2))
@@ -47535,17 +48608,17 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 			v10 = v3
 		l15:
 			{
-				t46 := m.Mfn2407(int32(459481), int32(15), v5)
+				t46 := m.Mfn2437(int32(460017), int32(15), v5)
 				mem = m.Mmemory
 				v1 = t46
-				p47 := int32(580504)
+				p47 := int32(581016)
 				if v1 != 0 {
 					p47 = v1
 				}
 				v1 = p47
 				t48 := int32(mem[uint64(uint32(v1))])
 				if t48 != int32(3) {
-					t52 := m.Mfn156(int32(11), int32(508328), int32(60), int32(508388), int32(82))
+					t52 := m.Mfn157(int32(11), int32(508896), int32(60), int32(508956), int32(82))
 					mem = m.Mmemory
 					v1 = t52
 					store64(mem, uint64(uint32(v0)), uint64(2))
@@ -47591,10 +48664,10 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 			v14 = v13
 		l23:
 			{
-				t53 := m.Mfn2407(int32(459496), int32(3), v5)
+				t53 := m.Mfn2437(int32(460032), int32(3), v5)
 				mem = m.Mmemory
 				v1 = t53
-				p54 := int32(580504)
+				p54 := int32(581016)
 				if v1 != 0 {
 					p54 = v1
 				}
@@ -47637,7 +48710,7 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 				panic("wasm2go: unreachable")
 			}
 		l26:
-			t59 := m.Mfn156(int32(11), int32(508328), int32(60), int32(508388), int32(82))
+			t59 := m.Mfn157(int32(11), int32(508896), int32(60), int32(508956), int32(82))
 			mem = m.Mmemory
 			v1 = t59
 			store64(mem, uint64(uint32(v0)), uint64(2))
@@ -47648,7 +48721,7 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 			mem = m.Mmemory
 		}
 	l19:
-		m.Mfn1484(v2 + int32(16))
+		m.Mfn1506(v2 + int32(16))
 		mem = m.Mmemory
 		goto l2
 	l31:
@@ -47656,15 +48729,15 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 	l29:
 		v15 = int32(-1)
 		{
-			p60 := int32(580504)
+			p60 := int32(581016)
 			if v4 != 0 {
 				p60 = v4
 			}
 			v1 = p60
-			t61 := m.Mfn2407(int32(459499), int32(14), v1)
+			t61 := m.Mfn2437(int32(460035), int32(14), v1)
 			mem = m.Mmemory
 			v4 = t61
-			p62 := int32(580504)
+			p62 := int32(581016)
 			if v4 != 0 {
 				p62 = v4
 			}
@@ -47712,10 +48785,10 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 		memory_copy(mem, uint32(v21), uint32(v4), uint32(v19))
 	l33:
 		{
-			t67 := m.Mfn2407(int32(459513), int32(9), v1)
+			t67 := m.Mfn2437(int32(460049), int32(9), v1)
 			mem = m.Mmemory
 			v4 = t67
-			p68 := int32(580504)
+			p68 := int32(581016)
 			if v4 != 0 {
 				p68 = v4
 			}
@@ -47771,10 +48844,10 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 		v24 = int64(0)
 		v25 = int64(0)
 		{
-			t75 := m.Mfn2407(int32(459522), int32(16), v1)
+			t75 := m.Mfn2437(int32(460058), int32(16), v1)
 			mem = m.Mmemory
 			v4 = t75
-			p76 := int32(580504)
+			p76 := int32(581016)
 			if v4 != 0 {
 				p76 = v4
 			}
@@ -47800,10 +48873,10 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 		}
 		v4 = p80
 		{
-			t81 := m.Mfn2407(int32(459538), int32(20), v1)
+			t81 := m.Mfn2437(int32(460074), int32(20), v1)
 			mem = m.Mmemory
 			v8 = t81
-			p82 := int32(580504)
+			p82 := int32(581016)
 			if v8 != 0 {
 				p82 = v8
 			}
@@ -47832,10 +48905,10 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 		t88 := int64(load64(mem, uint64(uint32(v2))+16))
 		store64(mem, uint64(uint32(v2))+32, uint64(t88))
 		{
-			t89 := m.Mfn2407(int32(459558), int32(15), v7)
+			t89 := m.Mfn2437(int32(460094), int32(15), v7)
 			mem = m.Mmemory
 			v4 = t89
-			p90 := int32(580504)
+			p90 := int32(581016)
 			if v4 != 0 {
 				p90 = v4
 			}
@@ -47846,7 +48919,7 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 			}
 			t92 := int32(load32(mem, uint64(uint32(v4))+8))
 			t93 := int32(load32(mem, uint64(uint32(v4))+12))
-			m.Mfn1850(v2+int32(160), t92, t93)
+			m.Mfn1877(v2+int32(160), t92, t93)
 			mem = m.Mmemory
 			t94 := int32(mem[uint64(uint32(v2))+160])
 			if t94 == int32(1) {
@@ -47868,20 +48941,20 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 	l44:
 		t98 := int32(mem[uint64(uint32(v7))])
 		v28 = t98
-		t99 := m.Mfn2407(int32(459573), int32(6), v5)
+		t99 := m.Mfn2437(int32(460109), int32(6), v5)
 		mem = m.Mmemory
 		v4 = t99
-		p100 := int32(580504)
+		p100 := int32(581016)
 		if v4 != 0 {
 			p100 = v4
 		}
 		t101 := int32(mem[uint64(uint32(p100))])
 		v29 = t101
 		{
-			t102 := m.Mfn2407(int32(459579), int32(14), v7)
+			t102 := m.Mfn2437(int32(460115), int32(14), v7)
 			mem = m.Mmemory
 			v4 = t102
-			p103 := int32(580504)
+			p103 := int32(581016)
 			if v4 != 0 {
 				p103 = v4
 			}
@@ -47930,10 +49003,10 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 	l46:
 		v32 = int32(1)
 		{
-			t108 := m.Mfn2407(int32(459593), int32(15), v7)
+			t108 := m.Mfn2437(int32(460129), int32(15), v7)
 			mem = m.Mmemory
 			v4 = t108
-			p109 := int32(580504)
+			p109 := int32(581016)
 			if v4 != 0 {
 				p109 = v4
 			}
@@ -47977,10 +49050,10 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 		v34 = int32(-1)
 		v35 = int32(-1)
 		{
-			t114 := m.Mfn2407(int32(459608), int32(13), v7)
+			t114 := m.Mfn2437(int32(460144), int32(13), v7)
 			mem = m.Mmemory
 			v4 = t114
-			p115 := int32(580504)
+			p115 := int32(581016)
 			if v4 != 0 {
 				p115 = v4
 			}
@@ -47991,7 +49064,7 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 			}
 			t117 := int32(load32(mem, uint64(uint32(v4))+8))
 			t118 := int32(load32(mem, uint64(uint32(v4))+12))
-			m.Mfn1850(v2+int32(160), t117, t118)
+			m.Mfn1877(v2+int32(160), t117, t118)
 			mem = m.Mmemory
 			{
 				t119 := int32(mem[uint64(uint32(v2))+160])
@@ -48014,10 +49087,10 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 		}
 	l54:
 		{
-			t123 := m.Mfn2407(int32(459621), int32(11), v1)
+			t123 := m.Mfn2437(int32(460157), int32(11), v1)
 			mem = m.Mmemory
 			v1 = t123
-			p124 := int32(580504)
+			p124 := int32(581016)
 			if v1 != 0 {
 				p124 = v1
 			}
@@ -48028,7 +49101,7 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 			}
 			t126 := int32(load32(mem, uint64(uint32(v1))+8))
 			t127 := int32(load32(mem, uint64(uint32(v1))+12))
-			m.Mfn2408(v2+int32(160), t126, t127)
+			m.Mfn2438(v2+int32(160), t126, t127)
 			mem = m.Mmemory
 			t128 := int32(load32(mem, uint64(uint32(v2))+168))
 			v34 = t128
@@ -48038,10 +49111,10 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 	l56:
 		v6 = int64(0)
 		{
-			t130 := m.Mfn2407(int32(459632), int32(17), v7)
+			t130 := m.Mfn2437(int32(460168), int32(17), v7)
 			mem = m.Mmemory
 			v1 = t130
-			p131 := int32(580504)
+			p131 := int32(581016)
 			if v1 != 0 {
 				p131 = v1
 			}
@@ -48052,7 +49125,7 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 			}
 			t133 := int32(load32(mem, uint64(uint32(v1))+8))
 			t134 := int32(load32(mem, uint64(uint32(v1))+12))
-			m.Mfn1850(v2+int32(160), t133, t134)
+			m.Mfn1877(v2+int32(160), t133, t134)
 			mem = m.Mmemory
 			t135 := int32(mem[uint64(uint32(v2))+160])
 			if t135 == int32(1) {
@@ -48074,10 +49147,10 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 		v20 = int32(-1)
 		v8 = int32(-1)
 		{
-			t140 := m.Mfn2407(int32(298280), int32(13), v5)
+			t140 := m.Mfn2437(int32(298536), int32(13), v5)
 			mem = m.Mmemory
 			v1 = t140
-			p141 := int32(580504)
+			p141 := int32(581016)
 			if v1 != 0 {
 				p141 = v1
 			}
@@ -48106,24 +49179,24 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 			v1 = v4
 			v4 = v1 + int32(24)
 			{
-				t146 := m.Mfn2407(int32(298293), int32(8), v1)
+				t146 := m.Mfn2437(int32(298549), int32(8), v1)
 				mem = m.Mmemory
 				v8 = t146
-				p147 := int32(580504)
+				p147 := int32(581016)
 				if v8 != 0 {
 					p147 = v8
 				}
-				t148 := m.Mfn2407(int32(298301), int32(6), p147)
+				t148 := m.Mfn2437(int32(298557), int32(6), p147)
 				mem = m.Mmemory
 				v8 = t148
-				p149 := int32(580504)
+				p149 := int32(581016)
 				if v8 != 0 {
 					p149 = v8
 				}
-				t150 := m.Mfn2407(int32(298307), int32(11), p149)
+				t150 := m.Mfn2437(int32(298563), int32(11), p149)
 				mem = m.Mmemory
 				v8 = t150
-				p151 := int32(580504)
+				p151 := int32(581016)
 				if v8 != 0 {
 					p151 = v8
 				}
@@ -48131,10 +49204,10 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 				if t152 != int32(5) {
 					goto l60
 				}
-				t153 := m.Mfn2407(int32(298318), int32(4), v1)
+				t153 := m.Mfn2437(int32(298574), int32(4), v1)
 				mem = m.Mmemory
 				v8 = t153
-				p154 := int32(580504)
+				p154 := int32(581016)
 				if v8 != 0 {
 					p154 = v8
 				}
@@ -48145,7 +49218,7 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 				}
 				t156 := int32(load32(mem, uint64(uint32(v8))+8))
 				t157 := int32(load32(mem, uint64(uint32(v8))+12))
-				m.Mfn2408(v2+int32(160), t156, t157)
+				m.Mfn2438(v2+int32(160), t156, t157)
 				mem = m.Mmemory
 				t158 := int32(load32(mem, uint64(uint32(v2))+168))
 				v8 = t158
@@ -48175,7 +49248,7 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 			{
 				t161 := int64(load64(mem, uint64(uint32(v2))+160))
 				t162 := int32(load32(mem, uint64(uint32(v2))+168))
-				m.Mfn2411(v2+int32(160), t161, t162, v1)
+				m.Mfn2441(v2+int32(160), t161, t162, v1)
 				mem = m.Mmemory
 				v1 = v1 + int32(24)
 				v4 = v4 + int32(-1)
@@ -48192,10 +49265,10 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 		v39 = v39 * int32(1000)
 		{
 			{
-				t165 := m.Mfn2407(int32(298280), int32(13), v5)
+				t165 := m.Mfn2437(int32(298536), int32(13), v5)
 				mem = m.Mmemory
 				v1 = t165
-				p166 := int32(580504)
+				p166 := int32(581016)
 				if v1 != 0 {
 					p166 = v1
 				}
@@ -48222,10 +49295,10 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 		l69:
 			v4 = v1 + int32(24)
 			{
-				t171 := m.Mfn2407(int32(298318), int32(4), v1)
+				t171 := m.Mfn2437(int32(298574), int32(4), v1)
 				mem = m.Mmemory
 				v7 = t171
-				p172 := int32(580504)
+				p172 := int32(581016)
 				if v7 != 0 {
 					p172 = v7
 				}
@@ -48236,7 +49309,7 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 				}
 				t174 := int32(load32(mem, uint64(uint32(v7))+8))
 				t175 := int32(load32(mem, uint64(uint32(v7))+12))
-				m.Mfn2408(v2+int32(160), t174, t175)
+				m.Mfn2438(v2+int32(160), t174, t175)
 				mem = m.Mmemory
 				t176 := int32(load32(mem, uint64(uint32(v2))+168))
 				v20 = t176
@@ -48263,10 +49336,10 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 			v5 = t178
 		l71:
 			{
-				t179 := m.Mfn2407(int32(298318), int32(4), v1)
+				t179 := m.Mfn2437(int32(298574), int32(4), v1)
 				mem = m.Mmemory
 				v4 = t179
-				p180 := int32(580504)
+				p180 := int32(581016)
 				if v4 != 0 {
 					p180 = v4
 				}
@@ -48277,7 +49350,7 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 				}
 				t182 := int32(load32(mem, uint64(uint32(v4))+8))
 				t183 := int32(load32(mem, uint64(uint32(v4))+12))
-				m.Mfn2408(v2+int32(160), t182, t183)
+				m.Mfn2438(v2+int32(160), t182, t183)
 				mem = m.Mmemory
 				t184 := int32(load32(mem, uint64(uint32(v2))+168))
 				v4 = t184
@@ -48376,13 +49449,13 @@ func (m *Module) Mfn2406(v0, v1 int32) {
 l2:
 	m.Mg0 = v2 + int32(272)
 }
-func (m *Module) Mfn2405(v0, v1, v2 int32) {
+func (m *Module) Mfn2435(v0, v1, v2 int32) {
 	var v3 int32
 	var v4 int64
 	t0 := m.Mg0
 	v3 = t0 - int32(224)
 	m.Mg0 = v3
-	m.Mfn2406(v3, v2)
+	m.Mfn2436(v3, v2)
 	mem := m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v3))+8))
 	v2 = t1
@@ -48397,7 +49470,7 @@ func (m *Module) Mfn2405(v0, v1, v2 int32) {
 			if t3 == 0 {
 				goto l1
 			}
-			m.Mfn307(v1)
+			m.Mfn309(v1)
 			mem = m.Mmemory
 		}
 	l1:
@@ -48412,7 +49485,7 @@ l0:
 l2:
 	m.Mg0 = v3 + int32(224)
 }
-func (m *Module) Mfn2404(v0, v1 int32) {
+func (m *Module) Mfn2434(v0, v1 int32) {
 	var v2, v3, v4, v5, v6 int32
 	var v7, v8 int64
 	t0 := m.Mg0
@@ -48438,7 +49511,7 @@ func (m *Module) Mfn2404(v0, v1 int32) {
 			t5 := v1
 			v6 = v4 + int32(24)
 			store32(mem, uint64(uint32(t5))+8, uint32(v6))
-			m.Mfn2405(v2+int32(224), v3, v4)
+			m.Mfn2435(v2+int32(224), v3, v4)
 			mem = m.Mmemory
 			t6 := int64(load64(mem, uint64(uint32(v2))+224))
 			v7 = t6
@@ -48480,7 +49553,7 @@ l0:
 			t13 := v1
 			v5 = v4 + int32(24)
 			store32(mem, uint64(uint32(t13))+8, uint32(v5))
-			m.Mfn2405(v2+int32(224), v3, v4)
+			m.Mfn2435(v2+int32(224), v3, v4)
 			mem = m.Mmemory
 			t14 := int64(load64(mem, uint64(uint32(v2))+224))
 			v7 = t14
@@ -48516,7 +49589,7 @@ l3:
 			t18 := v1
 			v6 = v4 + int32(24)
 			store32(mem, uint64(uint32(t18))+16, uint32(v6))
-			m.Mfn2405(v2+int32(224), v3, v4)
+			m.Mfn2435(v2+int32(224), v3, v4)
 			mem = m.Mmemory
 			t19 := int64(load64(mem, uint64(uint32(v2))+224))
 			v7 = t19
@@ -48546,13 +49619,13 @@ l10:
 	store64(mem, uint64(uint32(v0)), uint64(v8))
 	m.Mg0 = v2 + int32(448)
 }
-func (m *Module) Mfn2421(v0, v1, v2 int32) {
+func (m *Module) Mfn2451(v0, v1, v2 int32) {
 	var v3 int32
 	var v4 int64
 	t0 := m.Mg0
 	v3 = t0 - int32(64)
 	m.Mg0 = v3
-	m.Mfn804(v3+int32(24), v1+int32(40), v2+int32(48))
+	m.Mfn816(v3+int32(24), v1+int32(40), v2+int32(48))
 	mem := m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v2))))
 	t2 := v2
@@ -48598,7 +49671,7 @@ func (m *Module) Mfn2421(v0, v1, v2 int32) {
 		return
 	}
 }
-func (m *Module) Mfn2422(v0, v1 int32, v2 int64, v3 int32) {
+func (m *Module) Mfn2452(v0, v1 int32, v2 int64, v3 int32) {
 	var v4, v5 int32
 	var v6, v7, v8 int64
 	t0 := m.Mg0
@@ -48610,21 +49683,21 @@ func (m *Module) Mfn2422(v0, v1 int32, v2 int64, v3 int32) {
 	mem[uint64(uint32(v0))] = byte(i32(1))
 	mem[uint64(uint32(v4))+31] = byte(v5)
 	if v5 == int32(1) {
-		m.Mfn277(v4+int32(31), int32(154268), int32(587316), int32(587348))
+		m.Mfn278(v4+int32(31), int32(154495), int32(587828), int32(587860))
 		panic("wasm2go: unreachable")
 	}
 	{
-		t2 := m.Mfn1195(v0+int32(4), v1)
+		t2 := m.Mfn1216(v0+int32(4), v1)
 		mem = m.Mmemory
 		v5 = t2
 		if v5 == 0 {
 			goto l1
 		}
-		m.Mfn3900(v4, v2, int64(0), int64(1000000000), int64(0))
+		m.Mfn3933(v4, v2, int64(0), int64(1000000000), int64(0))
 		mem = m.Mmemory
 		t3 := int64(load64(mem, uint64(uint32(v5))+48))
 		v6 = t3
-		t4 := m.Mfn706()
+		t4 := m.Mfn718()
 		mem = m.Mmemory
 		v7 = t4
 		store32(mem, uint64(uint32(v5))+8, uint32(v3))
@@ -48660,7 +49733,7 @@ l1:
 	mem[uint64(uint32(v0))] = byte(i32(0))
 	m.Mg0 = v4 + int32(32)
 }
-func (m *Module) Mfn2423(v0, v1 int32) {
+func (m *Module) Mfn2453(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -48760,7 +49833,7 @@ func (m *Module) Mfn2423(v0, v1 int32) {
 				goto l7
 			}
 			if v10 == 0 {
-				t14 := int32(mem[uint64(uint32(v3&int32(255)))+575952])
+				t14 := int32(mem[uint64(uint32(v3&int32(255)))+576464])
 				if t14&int32(1) != 0 {
 					goto l7
 				}
@@ -48774,7 +49847,7 @@ func (m *Module) Mfn2423(v0, v1 int32) {
 			}
 			goto l7
 		l11:
-			t15 := int32(mem[uint64(uint32(v3&int32(255)))+575952])
+			t15 := int32(mem[uint64(uint32(v3&int32(255)))+576464])
 			if t15&int32(2) == 0 {
 				goto l8
 			}
@@ -48820,7 +49893,7 @@ func (m *Module) Mfn2423(v0, v1 int32) {
 			p19 = 1
 		}
 		v5 = p19
-		m.Mfn1850(t16, t18+v5, v14-v13-v5)
+		m.Mfn1877(t16, t18+v5, v14-v13-v5)
 		mem = m.Mmemory
 		{
 			t20 := int32(mem[uint64(uint32(v2))])
@@ -48839,7 +49912,7 @@ l0:
 	mem[uint64(uint32(v0))+8] = byte(v12)
 	m.Mg0 = v2 + int32(16)
 }
-func (m *Module) Mfn2432(v0 int32) int32 {
+func (m *Module) Mfn2462(v0 int32) int32 {
 	var v1, v2, v3, v4, v5 int32
 	mem := m.Mmemory
 	{
@@ -48850,7 +49923,7 @@ func (m *Module) Mfn2432(v0 int32) int32 {
 			{
 				t1 := int32(load32(mem, uint64(uint32(v0))))
 				if t1 != int32(1) {
-					m.Mfn132(int32(576824))
+					m.Mfn133(int32(577336))
 					panic("wasm2go: unreachable")
 				}
 				{
@@ -48906,7 +49979,7 @@ func (m *Module) Mfn2432(v0 int32) int32 {
 					t9 := int32(load32(mem, uint64(uint32(v2))))
 					v4 = t9
 					if v4 == 0 {
-						m.Mfn132(int32(576776))
+						m.Mfn133(int32(577288))
 						panic("wasm2go: unreachable")
 					}
 					v1 = v1 + int32(1)
@@ -48948,7 +50021,7 @@ func (m *Module) Mfn2432(v0 int32) int32 {
 		return int32(0)
 	}
 }
-func (m *Module) Mfn2433(v0, v1, v2, v3 int32) int32 {
+func (m *Module) Mfn2463(v0, v1, v2, v3 int32) int32 {
 	var v4, v5, v6 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+8))
@@ -48967,7 +50040,7 @@ l1:
 		t4 := int32(load32(mem, uint64(uint32(v6+int32(4)))))
 		t5 := int32(load32(mem, uint64(uint32(v0))))
 		t6 := int32(load32(mem, uint64(uint32(v0))+4))
-		t7 := m.Mfn1804(t3, t4, t5, t6)
+		t7 := m.Mfn1831(t3, t4, t5, t6)
 		mem = m.Mmemory
 		v6 = t7
 		if v6 == 0 {
@@ -48977,7 +50050,7 @@ l1:
 		v0 = v0 + int32(8)
 		t8 := int32(load32(mem, uint64(uint32(v6))))
 		t9 := int32(load32(mem, uint64(uint32(v6+int32(4)))))
-		t10 := m.Mfn1805(t8, t9, v2, v3)
+		t10 := m.Mfn1832(t8, t9, v2, v3)
 		mem = m.Mmemory
 		if t10 != 0 {
 			goto l1
@@ -48991,7 +50064,7 @@ l0:
 	}
 	return p11
 }
-func (m *Module) Mfn2431(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn2461(v0, v1, v2, v3 int32) {
 	var v4, v5, v6 int32
 	v4 = v1 + int32(8)
 	mem := m.Mmemory
@@ -49002,7 +50075,7 @@ func (m *Module) Mfn2431(v0, v1, v2, v3 int32) {
 		}
 	l1:
 		{
-			t1 := m.Mfn2432(v4)
+			t1 := m.Mfn2462(v4)
 			mem = m.Mmemory
 			v5 = t1
 			if v5 == 0 {
@@ -49015,7 +50088,7 @@ func (m *Module) Mfn2431(v0, v1, v2, v3 int32) {
 			t5 := int32(load32(mem, uint64(uint32(v5))+8))
 			t6 := v6
 			v5 = t5
-			t7 := m.Mfn2433(t3, t4, t6, v5)
+			t7 := m.Mfn2463(t3, t4, t6, v5)
 			mem = m.Mmemory
 			if t7 == 0 {
 				goto l1
@@ -49064,7 +50137,7 @@ l0:
 		store32(mem, uint64(uint32(v1))+8, uint32(v6))
 	l5:
 		{
-			t19 := m.Mfn2432(v4)
+			t19 := m.Mfn2462(v4)
 			mem = m.Mmemory
 			v5 = t19
 			if v5 == 0 {
@@ -49077,7 +50150,7 @@ l0:
 			t23 := int32(load32(mem, uint64(uint32(v5))+8))
 			t24 := v6
 			v5 = t23
-			t25 := m.Mfn2433(t21, t22, t24, v5)
+			t25 := m.Mfn2463(t21, t22, t24, v5)
 			mem = m.Mmemory
 			if t25 == 0 {
 				goto l5
@@ -49097,7 +50170,7 @@ l3:
 		}
 	l7:
 		{
-			t27 := m.Mfn2432(v4)
+			t27 := m.Mfn2462(v4)
 			mem = m.Mmemory
 			v5 = t27
 			if v5 == 0 {
@@ -49110,7 +50183,7 @@ l3:
 			t31 := int32(load32(mem, uint64(uint32(v5))+8))
 			t32 := v6
 			v5 = t31
-			t33 := m.Mfn2433(t29, t30, t32, v5)
+			t33 := m.Mfn2463(t29, t30, t32, v5)
 			mem = m.Mmemory
 			if t33 == 0 {
 				goto l7
@@ -49125,7 +50198,7 @@ l2:
 	store32(mem, uint64(uint32(v0))+4, uint32(v5))
 	store32(mem, uint64(uint32(v0)), uint32(v6))
 }
-func (m *Module) Mfn2434(v0 int32) {
+func (m *Module) Mfn2464(v0 int32) {
 	var v1, v2 int32
 	mem := m.Mmemory
 	{
@@ -49144,7 +50217,7 @@ func (m *Module) Mfn2434(v0 int32) {
 			if t3 != int64(2) {
 				goto l1
 			}
-			m.Mfn307(v2 + int32(8))
+			m.Mfn309(v2 + int32(8))
 			mem = m.Mmemory
 		}
 	l1:
@@ -49159,9 +50232,9 @@ l0:
 	t5 := int32(load32(mem, uint64(uint32(v0))))
 	m.Mfn41(t4, t5, int32(8), int32(16))
 }
-func (m *Module) Mfn2438(v0 int32) {
+func (m *Module) Mfn2468(v0 int32) {
 	var v1 int32
-	m.Mfn1895(v0 + int32(8))
+	m.Mfn1922(v0 + int32(8))
 	mem := m.Mmemory
 	{
 		if v0 == int32(-1) {
@@ -49177,7 +50250,7 @@ func (m *Module) Mfn2438(v0 int32) {
 		m.Mfn10(v0, int32(48), int32(4))
 	}
 }
-func (m *Module) Mfn2437(v0, v1 int32) {
+func (m *Module) Mfn2467(v0, v1 int32) {
 	var v2 int32
 	mem := m.Mmemory
 	{
@@ -49191,7 +50264,7 @@ func (m *Module) Mfn2437(v0, v1 int32) {
 		if v2 != int32(1) {
 			goto l1
 		}
-		m.Mfn1137(v0)
+		m.Mfn1155(v0)
 		mem = m.Mmemory
 	l1:
 		t2 := int32(load32(mem, uint64(uint32(v1))))
@@ -49201,10 +50274,10 @@ func (m *Module) Mfn2437(v0, v1 int32) {
 		if v0 != int32(1) {
 			return
 		}
-		m.Mfn2438(v1)
+		m.Mfn2468(v1)
 	}
 }
-func (m *Module) Mfn2436(v0 int32) {
+func (m *Module) Mfn2466(v0 int32) {
 	var v1, v2 int32
 	mem := m.Mmemory
 	{
@@ -49221,7 +50294,7 @@ func (m *Module) Mfn2436(v0 int32) {
 		{
 			t3 := int32(load32(mem, uint64(uint32(v2))))
 			t4 := int32(load32(mem, uint64(uint32(v2+int32(4)))))
-			m.Mfn2437(t3, t4)
+			m.Mfn2467(t3, t4)
 			mem = m.Mmemory
 			v2 = v2 + int32(8)
 			v1 = v1 + int32(-1)
@@ -49235,7 +50308,7 @@ l0:
 	t6 := int32(load32(mem, uint64(uint32(v0))))
 	m.Mfn41(t5, t6, int32(4), int32(8))
 }
-func (m *Module) Mfn2439(v0, v1, v2, v3, v4 int32) {
+func (m *Module) Mfn2469(v0, v1, v2, v3, v4 int32) {
 	var v5 int32
 	mem := m.Mmemory
 	if v2 == 0 {
@@ -49251,7 +50324,7 @@ l3:
 			goto l1
 		}
 		t1 := int32(load32(mem, uint64(uint32(v2))))
-		t2 := m.Mfn3893(t1, v3, v4)
+		t2 := m.Mfn3925(t1, v3, v4)
 		mem = m.Mmemory
 		if t2 != 0 {
 			goto l1
@@ -49272,7 +50345,7 @@ l2:
 	store32(mem, uint64(uint32(v0))+4, uint32(v1))
 	store32(mem, uint64(uint32(v0)), uint32(v2))
 }
-func (m *Module) Mfn2440(v0, v1, v2 int32) {
+func (m *Module) Mfn2470(v0, v1, v2 int32) {
 	var v3, v4 int32
 	var v5, v6 int64
 	var v7, v8, v9, v10, v11 int32
@@ -49287,7 +50360,7 @@ func (m *Module) Mfn2440(v0, v1, v2 int32) {
 	mem[uint64(uint32(v1))] = byte(i32(1))
 	mem[uint64(uint32(v3))+15] = byte(v4)
 	if v4 == int32(1) {
-		m.Mfn277(v3+int32(15), int32(154268), int32(587316), int32(587348))
+		m.Mfn278(v3+int32(15), int32(154495), int32(587828), int32(587860))
 		panic("wasm2go: unreachable")
 	}
 	{
@@ -49295,7 +50368,7 @@ func (m *Module) Mfn2440(v0, v1, v2 int32) {
 		if t2 == 0 {
 			goto l1
 		}
-		t3 := m.Mfn966(v2)
+		t3 := m.Mfn977(v2)
 		mem = m.Mmemory
 		v5 = t3
 		v6 = int64(uint64(v5)>>25) * int64(72340172838076673)
@@ -49335,7 +50408,7 @@ func (m *Module) Mfn2440(v0, v1, v2 int32) {
 					t16 := int64(load64(mem, uint64(uint32(v2+int32(23)))))
 					t17 := int64(load64(mem, uint64(uint32(v13+int32(23)))))
 					if t10^t11|(t12^t13)|(t14^t15|(t16^t17)) == 0 {
-						t19 := m.Mfn706()
+						t19 := m.Mfn718()
 						mem = m.Mmemory
 						v5 = t19
 						t20 := int64(load64(mem, uint64(uint32(v4+int32(-16)))))
@@ -49381,7 +50454,7 @@ l7:
 	mem[uint64(uint32(v1))] = byte(i32(0))
 	m.Mg0 = v3 + int32(16)
 }
-func (m *Module) Mfn2441(v0, v1, v2, v3, v4 int32) {
+func (m *Module) Mfn2471(v0, v1, v2, v3, v4 int32) {
 	var v5, v6, v7, v8, v9, v10 int32
 	var v11, v12 int64
 	var v13, v14, v15, v16 int32
@@ -49397,7 +50470,7 @@ func (m *Module) Mfn2441(v0, v1, v2, v3, v4 int32) {
 	mem[uint64(uint32(v5))+8] = byte(v6)
 	{
 		if v6 == int32(1) {
-			m.Mfn277(v5+int32(8), int32(154268), int32(587316), int32(587348))
+			m.Mfn278(v5+int32(8), int32(154495), int32(587828), int32(587860))
 			mem = m.Mmemory
 			panic("wasm2go: unreachable")
 		}
@@ -49438,7 +50511,7 @@ func (m *Module) Mfn2441(v0, v1, v2, v3, v4 int32) {
 			l10:
 				v9 = v1 + int32(200)
 				v10 = v1 + int32(216)
-				t11 := m.Mfn1186(v6, v3)
+				t11 := m.Mfn1207(v6, v3)
 				mem = m.Mmemory
 				v11 = t11
 				v12 = int64(uint64(v11)>>25) * int64(72340172838076673)
@@ -49469,7 +50542,7 @@ func (m *Module) Mfn2441(v0, v1, v2, v3, v4 int32) {
 									goto l14
 								}
 								t17 := int32(load32(mem, uint64(uint32(v18+int32(-20)))))
-								t18 := m.Mfn3893(t17, v6, v3)
+								t18 := m.Mfn3925(t17, v6, v3)
 								mem = m.Mmemory
 								if t18 == 0 {
 									m.Mfn41(v8, v6, int32(1), int32(1))
@@ -49498,7 +50571,7 @@ func (m *Module) Mfn2441(v0, v1, v2, v3, v4 int32) {
 						if t20 != 0 {
 							goto l20
 						}
-						_ = m.Mfn1334(v9, v10)
+						_ = m.Mfn1356(v9, v10)
 						mem = m.Mmemory
 					}
 				l20:
@@ -49632,7 +50705,7 @@ func (m *Module) Mfn2441(v0, v1, v2, v3, v4 int32) {
 								if v14 != v10 {
 									goto l28
 								}
-								t54 := m.Mfn3893(v7+int32(8), v22, v10)
+								t54 := m.Mfn3925(v7+int32(8), v22, v10)
 								mem = m.Mmemory
 								if t54 != 0 {
 									goto l26
@@ -49663,7 +50736,7 @@ func (m *Module) Mfn2441(v0, v1, v2, v3, v4 int32) {
 					if t56 != t57 {
 						goto l31
 					}
-					m.Mfn362(v6)
+					m.Mfn374(v6)
 					mem = m.Mmemory
 					t58 := int32(load32(mem, uint64(uint32(v19))))
 					v15 = t58
@@ -49699,7 +50772,7 @@ func (m *Module) Mfn2441(v0, v1, v2, v3, v4 int32) {
 				store32(mem, uint64(uint32(v5))+16, uint32(v6))
 				store32(mem, uint64(uint32(v5))+12, uint32(v7))
 				store32(mem, uint64(uint32(v5))+8, uint32(i32(-0x7ffffffd)))
-				m.Mfn1896(v5, v1, v5+int32(8))
+				m.Mfn1923(v5, v1, v5+int32(8))
 				mem = m.Mmemory
 				t60 := int64(load64(mem, uint64(uint32(v5))))
 				store64(mem, uint64(uint32(v0)), uint64(t60))
@@ -49743,7 +50816,7 @@ func (m *Module) Mfn2441(v0, v1, v2, v3, v4 int32) {
 			store32(mem, uint64(uint32(v5))+16, uint32(v6))
 			store32(mem, uint64(uint32(v5))+12, uint32(v7))
 			store32(mem, uint64(uint32(v5))+8, uint32(i32(-0x7ffffffd)))
-			m.Mfn1896(v5, v1, v5+int32(8))
+			m.Mfn1923(v5, v1, v5+int32(8))
 			mem = m.Mmemory
 			t4 := int64(load64(mem, uint64(uint32(v5))))
 			store64(mem, uint64(uint32(v0)), uint64(t4))
@@ -49780,7 +50853,7 @@ func (m *Module) Mfn2441(v0, v1, v2, v3, v4 int32) {
 l7:
 	m.Mg0 = v5 + int32(48)
 }
-func (m *Module) Mfn2442(v0, v1 int32) {
+func (m *Module) Mfn2472(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(80)
@@ -49892,7 +50965,7 @@ func (m *Module) Mfn2442(v0, v1 int32) {
 			store32(mem, uint64(uint32(v2))+44, uint32(5))
 			store32(mem, uint64(uint32(v2))+40, uint32(v5))
 			store32(mem, uint64(uint32(v2))+48, uint32(v2+int32(20)))
-			m.Mfn165(v2+int32(28), int32(131505), v2+int32(40))
+			m.Mfn166(v2+int32(28), int32(131505), v2+int32(40))
 			mem = m.Mmemory
 			v5 = int32(0)
 			{
@@ -49934,7 +51007,7 @@ func (m *Module) Mfn2442(v0, v1 int32) {
 			store64(mem, uint64(uint32(v2))+44, uint64(t22))
 			mem[uint64(uint32(v2))+56] = byte(i32(0))
 			store32(mem, uint64(uint32(v2))+40, uint32(i32(-0x7ffffffd)))
-			m.Mfn1896(v2+int32(12), v1, v2+int32(40))
+			m.Mfn1923(v2+int32(12), v1, v2+int32(40))
 			mem = m.Mmemory
 			store32(mem, uint64(uint32(v2))+4, uint32(v5))
 			store32(mem, uint64(uint32(v2)), uint32(v4))
@@ -49955,7 +51028,7 @@ l0:
 l15:
 	m.Mg0 = v2 + int32(80)
 }
-func (m *Module) Mfn2463(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2493(v0, v1, v2 int32) int32 {
 	var v3, v4 int32
 	v3 = int32(0)
 	mem := m.Mmemory
@@ -50006,12 +51079,12 @@ l5:
 	store32(mem, uint64(uint32(v0))+136, uint32(v1))
 	return int32(0)
 }
-func (m *Module) Mfn2464(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2494(v0, v1, v2 int32) int32 {
 	var v3, v4, v5 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(16)
 	m.Mg0 = v3
-	m.Mfn2465(v3+int32(4), v1, v2, int32(0))
+	m.Mfn2495(v3+int32(4), v1, v2, int32(0))
 	mem := m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v3))+8))
 	v2 = t1
@@ -50026,7 +51099,7 @@ func (m *Module) Mfn2464(v0, v1, v2 int32) int32 {
 		t4 := int32(load32(mem, uint64(uint32(v0))+92))
 		v5 = t4
 		t5 := int32(load32(mem, uint64(uint32(v0))+96))
-		m.Mfn96(v5, t5)
+		m.Mfn97(v5, t5)
 		mem = m.Mmemory
 		t6 := int32(load32(mem, uint64(uint32(v0))+88))
 		m.Mfn41(t6, v5, int32(4), int32(16))
@@ -50040,7 +51113,7 @@ l0:
 	m.Mg0 = v3 + int32(16)
 	return v2
 }
-func (m *Module) Mfn2466(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2496(v0, v1, v2 int32) int32 {
 	var v3, v4, v5 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(144)
@@ -50060,7 +51133,7 @@ func (m *Module) Mfn2466(v0, v1, v2 int32) int32 {
 	store32(mem, uint64(uint32(v3))+8, uint32(v1))
 	store32(mem, uint64(uint32(v3))+4, uint32(44))
 	store32(mem, uint64(uint32(v3))+44, uint32(v3+int32(3)))
-	m.Mfn2309(v3+int32(63), v3+int32(4))
+	m.Mfn2338(v3+int32(63), v3+int32(4))
 	mem = m.Mmemory
 	{
 		{
@@ -50098,7 +51171,7 @@ func (m *Module) Mfn2466(v0, v1, v2 int32) int32 {
 				v2 = int32(1)
 			l4:
 				{
-					m.Mfn2309(v3+int32(127), v3+int32(80))
+					m.Mfn2338(v3+int32(127), v3+int32(80))
 					mem = m.Mmemory
 					t6 := int32(mem[uint64(uint32(v3))+127])
 					if t6 == int32(255) {
@@ -50118,7 +51191,7 @@ func (m *Module) Mfn2466(v0, v1, v2 int32) int32 {
 						if v2 != t7 {
 							goto l3
 						}
-						m.Mfn161(v3+int32(48), v2, int32(1), int32(1), int32(17))
+						m.Mfn162(v3+int32(48), v2, int32(1), int32(1), int32(17))
 						mem = m.Mmemory
 						t8 := int32(load32(mem, uint64(uint32(v3))+52))
 						v4 = t8
@@ -50152,19 +51225,19 @@ func (m *Module) Mfn2466(v0, v1, v2 int32) int32 {
 	l6:
 		m.Mfn41(v5, v4, int32(1), int32(17))
 	l8:
-		t18 := m.Mfn156(int32(9), int32(557454), int32(29), int32(454253), int32(32))
+		t18 := m.Mfn157(int32(9), int32(558198), int32(29), int32(454789), int32(32))
 		v2 = t18
 	}
 l9:
 	m.Mg0 = v3 + int32(144)
 	return v2
 }
-func (m *Module) Mfn2468(v0, v1, v2 int32) {
+func (m *Module) Mfn2498(v0, v1, v2 int32) {
 	var v3, v4 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(16)
 	m.Mg0 = v3
-	m.Mfn798(v3, v1)
+	m.Mfn810(v3, v1)
 	mem := m.Mmemory
 	{
 		{
@@ -50178,7 +51251,7 @@ func (m *Module) Mfn2468(v0, v1, v2 int32) {
 		}
 	l0:
 		t2 := int32(load32(mem, uint64(uint32(v3))+4))
-		m.Mfn2445(v3+int32(8), v1, t2)
+		m.Mfn2475(v3+int32(8), v1, t2)
 		mem = m.Mmemory
 		v1 = int32(1)
 		{
@@ -50194,7 +51267,7 @@ func (m *Module) Mfn2468(v0, v1, v2 int32) {
 				if t5 == 0 {
 					goto l3
 				}
-				m.Mfn307(v2)
+				m.Mfn309(v2)
 				mem = m.Mmemory
 			}
 		l3:
@@ -50210,7 +51283,7 @@ l1:
 	store16(mem, uint64(uint32(v0)), uint16(v1))
 	m.Mg0 = v3 + int32(16)
 }
-func (m *Module) Mfn2467(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2497(v0, v1, v2 int32) int32 {
 	var v3, v4, v5 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(128)
@@ -50229,7 +51302,7 @@ func (m *Module) Mfn2467(v0, v1, v2 int32) int32 {
 	store32(mem, uint64(uint32(v3))+32, uint32(v1))
 	store32(mem, uint64(uint32(v3))+28, uint32(44))
 	store32(mem, uint64(uint32(v3))+68, uint32(v3+int32(24)))
-	m.Mfn2468(v3+int32(16), v3+int32(28), v3+int32(24))
+	m.Mfn2498(v3+int32(16), v3+int32(28), v3+int32(24))
 	mem = m.Mmemory
 	{
 		{
@@ -50265,7 +51338,7 @@ func (m *Module) Mfn2467(v0, v1, v2 int32) int32 {
 		l4:
 			{
 				t4 := int32(load32(mem, uint64(uint32(v3))+124))
-				m.Mfn2468(v3+int32(8), v3+int32(84), t4)
+				m.Mfn2498(v3+int32(8), v3+int32(84), t4)
 				mem = m.Mmemory
 				t5 := int32(load16(mem, uint64(uint32(v3))+8))
 				if t5&int32(1) == 0 {
@@ -50285,7 +51358,7 @@ func (m *Module) Mfn2467(v0, v1, v2 int32) int32 {
 					if v2 != t7 {
 						goto l3
 					}
-					m.Mfn367(v3+int32(72), v2, int32(1), int32(2), int32(2))
+					m.Mfn379(v3+int32(72), v2, int32(1), int32(2), int32(2))
 					mem = m.Mmemory
 					t8 := int32(load32(mem, uint64(uint32(v3))+76))
 					v5 = t8
@@ -50321,7 +51394,7 @@ l8:
 	m.Mg0 = v3 + int32(128)
 	return v1
 }
-func (m *Module) Mfn2469(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2499(v0, v1, v2 int32) int32 {
 	var v3, v4 int32
 	v3 = int32(0)
 	mem := m.Mmemory
@@ -50372,7 +51445,7 @@ l5:
 	store32(mem, uint64(uint32(v0))+148, uint32(v1))
 	return int32(0)
 }
-func (m *Module) Mfn2470(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2500(v0, v1, v2 int32) int32 {
 	var v3, v4 int32
 	v3 = int32(0)
 	mem := m.Mmemory
@@ -50423,7 +51496,7 @@ l5:
 	store32(mem, uint64(uint32(v0))+160, uint32(v1))
 	return int32(0)
 }
-func (m *Module) Mfn2471(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2501(v0, v1, v2 int32) int32 {
 	var v3, v4 int32
 	v3 = int32(0)
 	mem := m.Mmemory
@@ -50474,7 +51547,7 @@ l5:
 	store32(mem, uint64(uint32(v0))+172, uint32(v1))
 	return int32(0)
 }
-func (m *Module) Mfn2472(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2502(v0, v1, v2 int32) int32 {
 	var v3, v4 int32
 	v3 = int32(0)
 	mem := m.Mmemory
@@ -50525,7 +51598,7 @@ l5:
 	store32(mem, uint64(uint32(v0))+196, uint32(v1))
 	return int32(0)
 }
-func (m *Module) Mfn2473(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2503(v0, v1, v2 int32) int32 {
 	var v3, v4 int32
 	v3 = int32(0)
 	mem := m.Mmemory
@@ -50576,7 +51649,7 @@ l5:
 	store32(mem, uint64(uint32(v0))+208, uint32(v1))
 	return int32(0)
 }
-func (m *Module) Mfn2474(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2504(v0, v1, v2 int32) int32 {
 	var v3, v4 int32
 	v3 = int32(0)
 	mem := m.Mmemory
@@ -50627,7 +51700,7 @@ l5:
 	store32(mem, uint64(uint32(v0))+220, uint32(v1))
 	return int32(0)
 }
-func (m *Module) Mfn2475(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2505(v0, v1, v2 int32) int32 {
 	var v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(112)
@@ -50663,7 +51736,7 @@ l0:
 	{
 	l10:
 		{
-			m.Mfn798(v3+int32(8), v3+int32(28))
+			m.Mfn810(v3+int32(8), v3+int32(28))
 			mem = m.Mmemory
 			t3 := int32(load32(mem, uint64(uint32(v3))+8))
 			v7 = t3
@@ -50678,7 +51751,7 @@ l0:
 						if v5 == 0 {
 							goto l2
 						}
-						m.Mfn984(v3, v7, v1, int32(33))
+						m.Mfn995(v3, v7, v1, int32(33))
 						mem = m.Mmemory
 						t5 := int32(load32(mem, uint64(uint32(v3))))
 						v7 = t5
@@ -50692,12 +51765,12 @@ l0:
 					v2 = int32(-56)
 				l6:
 					{
-						t7 := int32(load32(mem, uint64(uint32(v2+int32(300804)))))
+						t7 := int32(load32(mem, uint64(uint32(v2+int32(301060)))))
 						if t7 != v1 {
 							goto l4
 						}
-						t8 := int32(load32(mem, uint64(uint32(v2+int32(300800)))))
-						t9 := m.Mfn3893(t8, v7, v1)
+						t8 := int32(load32(mem, uint64(uint32(v2+int32(301056)))))
+						t9 := m.Mfn3925(t8, v7, v1)
 						mem = m.Mmemory
 						if t9 == 0 {
 							goto l5
@@ -50710,7 +51783,7 @@ l0:
 					}
 					goto l3
 				l5:
-					t10 := m.Mfn913(v7, v1, v6, v4)
+					t10 := m.Mfn924(v7, v1, v6, v4)
 					mem = m.Mmemory
 					if t10 == 0 {
 						{
@@ -50718,7 +51791,7 @@ l0:
 							if v4 != t14 {
 								goto l9
 							}
-							m.Mfn872(v3 + int32(16))
+							m.Mfn884(v3 + int32(16))
 							mem = m.Mmemory
 							t15 := int32(load32(mem, uint64(uint32(v3))+20))
 							v6 = t15
@@ -50734,7 +51807,7 @@ l0:
 					}
 				}
 			l3:
-				t11 := m.Mfn156(int32(9), int32(557454), int32(29), int32(300800), int32(85))
+				t11 := m.Mfn157(int32(9), int32(558198), int32(29), int32(301056), int32(85))
 				mem = m.Mmemory
 				v2 = t11
 				t12 := int32(load32(mem, uint64(uint32(v3))+16))
@@ -50745,7 +51818,7 @@ l0:
 			}
 		}
 	l1:
-		memory_copy(mem, uint32(v3+int32(44)), uint32(300744), uint32(56))
+		memory_copy(mem, uint32(v3+int32(44)), uint32(301000), uint32(56))
 		v1 = v3 + int32(48)
 		v2 = int32(0)
 		t17 := int32(load32(mem, uint64(uint32(v3))+20))
@@ -50773,7 +51846,7 @@ l0:
 				v1 = v1 + int32(8)
 				t20 := int32(load32(mem, uint64(uint32(v6))))
 				v6 = t20
-				t21 := m.Mfn913(v6, v7, v8, v4)
+				t21 := m.Mfn924(v6, v7, v8, v4)
 				mem = m.Mmemory
 				if t21 != v5 {
 					goto l13
@@ -50813,7 +51886,7 @@ l0:
 						v1 = v1 + int32(8)
 						t26 := int32(load32(mem, uint64(uint32(v4))))
 						v4 = t26
-						t27 := m.Mfn913(v4, v7, v6, v8)
+						t27 := m.Mfn924(v4, v7, v6, v8)
 						mem = m.Mmemory
 						if t27 != v5 {
 							goto l16
@@ -50824,7 +51897,7 @@ l0:
 						if v9 != t28 {
 							goto l17
 						}
-						m.Mfn161(v3+int32(100), v9, int32(1), int32(4), int32(8))
+						m.Mfn162(v3+int32(100), v9, int32(1), int32(4), int32(8))
 						mem = m.Mmemory
 						t29 := int32(load32(mem, uint64(uint32(v3))+104))
 						v10 = t29
@@ -50865,7 +51938,7 @@ l8:
 	m.Mg0 = v3 + int32(112)
 	return v2
 }
-func (m *Module) Mfn2476(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2506(v0, v1, v2 int32) int32 {
 	var v3, v4 int32
 	v3 = int32(0)
 	mem := m.Mmemory
@@ -50916,7 +51989,7 @@ l5:
 	store32(mem, uint64(uint32(v0))+232, uint32(v1))
 	return int32(0)
 }
-func (m *Module) Mfn2477(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2507(v0, v1, v2 int32) int32 {
 	mem := m.Mmemory
 	{
 		switch v2 + int32(-6) {
@@ -50953,10 +52026,10 @@ l4:
 	mem[uint64(uint32(v0))+330] = byte(v1)
 	return int32(0)
 l2:
-	t7 := m.Mfn156(int32(9), int32(557454), int32(29), int32(454292), int32(31))
+	t7 := m.Mfn157(int32(9), int32(558198), int32(29), int32(454828), int32(31))
 	return t7
 }
-func (m *Module) Mfn2479(v0, v1, v2 int32) {
+func (m *Module) Mfn2509(v0, v1, v2 int32) {
 	mem := m.Mmemory
 	{
 		switch v2 + int32(-1) {
@@ -51038,7 +52111,7 @@ func (m *Module) Mfn2479(v0, v1, v2 int32) {
 			goto l1
 		}
 	l1:
-		t21 := m.Mfn156(int32(9), int32(557454), int32(29), int32(557599), int32(55))
+		t21 := m.Mfn157(int32(9), int32(558198), int32(29), int32(558343), int32(55))
 		mem = m.Mmemory
 		store32(mem, uint64(uint32(v0))+4, uint32(t21))
 		v1 = int32(1)
@@ -51061,12 +52134,12 @@ l12:
 l14:
 	mem[uint64(uint32(v0))] = byte(v1)
 }
-func (m *Module) Mfn2478(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2508(v0, v1, v2 int32) int32 {
 	var v3 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(16)
 	m.Mg0 = v3
-	m.Mfn2479(v3+int32(8), v1, v2)
+	m.Mfn2509(v3+int32(8), v1, v2)
 	mem := m.Mmemory
 	{
 		{
@@ -51091,7 +52164,7 @@ l1:
 	m.Mg0 = v3 + int32(16)
 	return v2
 }
-func (m *Module) Mfn2480(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2510(v0, v1, v2 int32) int32 {
 	var v3, v4 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(16)
@@ -51106,7 +52179,7 @@ func (m *Module) Mfn2480(v0, v1, v2 int32) int32 {
 		if t1 != int32(49) {
 			goto l0
 		}
-		m.Mfn2479(v3+int32(8), int32(454285), int32(7))
+		m.Mfn2509(v3+int32(8), int32(454821), int32(7))
 		mem = m.Mmemory
 		{
 			t2 := int32(mem[uint64(uint32(v3))+8])
@@ -51129,7 +52202,7 @@ l0:
 	m.Mg0 = v3 + int32(16)
 	return v4
 }
-func (m *Module) Mfn2481(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2511(v0, v1, v2 int32) int32 {
 	mem := m.Mmemory
 	switch v2 + int32(-6) {
 	default:
@@ -51153,10 +52226,10 @@ l3:
 	mem[uint64(uint32(v0))+329] = byte(v1)
 	return int32(0)
 l1:
-	t3 := m.Mfn156(int32(9), int32(557454), int32(29), int32(454323), int32(23))
+	t3 := m.Mfn157(int32(9), int32(558198), int32(29), int32(454859), int32(23))
 	return t3
 }
-func (m *Module) Mfn2482(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2512(v0, v1, v2 int32) int32 {
 	var v3, v4 int32
 	v3 = int32(0)
 	mem := m.Mmemory
@@ -51207,7 +52280,7 @@ l5:
 	store32(mem, uint64(uint32(v0))+244, uint32(v1))
 	return int32(0)
 }
-func (m *Module) Mfn2483(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2513(v0, v1, v2 int32) int32 {
 	var v3, v4 int32
 	v3 = int32(0)
 	mem := m.Mmemory
@@ -51258,7 +52331,7 @@ l5:
 	store32(mem, uint64(uint32(v0))+256, uint32(v1))
 	return int32(0)
 }
-func (m *Module) Mfn2484(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2514(v0, v1, v2 int32) int32 {
 	var v3, v4 int32
 	v3 = int32(0)
 	mem := m.Mmemory
@@ -51309,7 +52382,7 @@ l5:
 	store32(mem, uint64(uint32(v0))+268, uint32(v1))
 	return int32(0)
 }
-func (m *Module) Mfn2485(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2515(v0, v1, v2 int32) int32 {
 	var v3, v4 int32
 	v3 = int32(0)
 	mem := m.Mmemory
@@ -51360,7 +52433,7 @@ l5:
 	store32(mem, uint64(uint32(v0))+280, uint32(v1))
 	return int32(0)
 }
-func (m *Module) Mfn2486(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2516(v0, v1, v2 int32) int32 {
 	var v3, v4 int32
 	v3 = int32(0)
 	mem := m.Mmemory
@@ -51411,7 +52484,7 @@ l5:
 	store32(mem, uint64(uint32(v0))+292, uint32(v1))
 	return int32(0)
 }
-func (m *Module) Mfn2487(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2517(v0, v1, v2 int32) int32 {
 	mem := m.Mmemory
 	{
 		switch v2 + int32(-5) {
@@ -51448,10 +52521,10 @@ l4:
 	mem[uint64(uint32(v0))+331] = byte(v1)
 	return int32(0)
 l1:
-	t7 := m.Mfn156(int32(9), int32(557454), int32(29), int32(454346), int32(30))
+	t7 := m.Mfn157(int32(9), int32(558198), int32(29), int32(454882), int32(30))
 	return t7
 }
-func (m *Module) Mfn2488(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2518(v0, v1, v2 int32) int32 {
 	var v3 int32
 	v3 = int32(0)
 	mem := m.Mmemory
@@ -51470,12 +52543,12 @@ l0:
 	mem[uint64(uint32(v0))+332] = byte(v3)
 	return int32(0)
 }
-func (m *Module) Mfn2489(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2519(v0, v1, v2 int32) int32 {
 	var v3, v4 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(16)
 	m.Mg0 = v3
-	m.Mfn1795(v3+int32(4), v1, v1+v2)
+	m.Mfn1822(v3+int32(4), v1, v1+v2)
 	mem := m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v3))+8))
 	v1 = t1
@@ -51517,7 +52590,7 @@ func (m *Module) Mfn2489(v0, v1, v2 int32) int32 {
 			}
 		}
 	l1:
-		t12 := m.Mfn156(int32(9), int32(557454), int32(29), int32(557689), int32(23))
+		t12 := m.Mfn157(int32(9), int32(558198), int32(29), int32(558433), int32(23))
 		mem = m.Mmemory
 		v2 = t12
 		goto l4
@@ -51531,12 +52604,12 @@ l4:
 	m.Mg0 = v3 + int32(16)
 	return v2
 }
-func (m *Module) Mfn2490(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2520(v0, v1, v2 int32) int32 {
 	var v3, v4, v5 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(16)
 	m.Mg0 = v3
-	m.Mfn1795(v3+int32(4), v1, v1+v2)
+	m.Mfn1822(v3+int32(4), v1, v1+v2)
 	mem := m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v3))+8))
 	v1 = t1
@@ -51568,7 +52641,7 @@ func (m *Module) Mfn2490(v0, v1, v2 int32) int32 {
 			goto l2
 		}
 	l0:
-		t8 := m.Mfn156(int32(9), int32(557454), int32(29), int32(557689), int32(23))
+		t8 := m.Mfn157(int32(9), int32(558198), int32(29), int32(558433), int32(23))
 		mem = m.Mmemory
 		v2 = t8
 	}
@@ -51578,7 +52651,7 @@ l2:
 	m.Mg0 = v3 + int32(16)
 	return v2
 }
-func (m *Module) Mfn2509(v0 int32) {
+func (m *Module) Mfn2539(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
@@ -51606,23 +52679,23 @@ func (m *Module) Mfn2509(v0 int32) {
 		v0 = v0 + v1
 		t3 := int32(load32(mem, uint64(uint32(v0))))
 		t4 := int32(load32(mem, uint64(uint32(v0+int32(4)))))
-		m.Mfn682(t3, t4)
+		m.Mfn694(t3, t4)
 	}
 }
-func (m *Module) Mfn2508(v0 int32) {
+func (m *Module) Mfn2538(v0 int32) {
 	t0 := int32(m.Mmemory[uint64(uint32(v0))+104])
 	switch t0 {
 	case 3:
-		m.Mfn2509(v0 + int32(44))
+		m.Mfn2539(v0 + int32(44))
 		fallthrough
 	case 0:
-		m.Mfn112(v0 + int32(16))
+		m.Mfn113(v0 + int32(16))
 		fallthrough
 	default:
 		m.Mfn10(v0, int32(112), int32(8))
 	}
 }
-func (m *Module) Mfn2507(v0 int32) {
+func (m *Module) Mfn2537(v0 int32) {
 	var v1, v2 int32
 	mem := m.Mmemory
 	{
@@ -51638,7 +52711,7 @@ func (m *Module) Mfn2507(v0 int32) {
 	l1:
 		{
 			t3 := int32(load32(mem, uint64(uint32(v2))))
-			m.Mfn2508(t3)
+			m.Mfn2538(t3)
 			mem = m.Mmemory
 			v2 = v2 + int32(8)
 			v1 = v1 + int32(-1)
@@ -51652,7 +52725,7 @@ l0:
 	t5 := int32(load32(mem, uint64(uint32(v0))))
 	m.Mfn41(t4, t5, int32(4), int32(8))
 }
-func (m *Module) Mfn2510(v0, v1, v2 int32) {
+func (m *Module) Mfn2540(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9 int32
 	var v10, v11 int64
 	t0 := m.Mg0
@@ -51719,7 +52792,7 @@ func (m *Module) Mfn2510(v0, v1, v2 int32) {
 					t11 := int32(mem[uint64(uint32(v2))+37])
 					t12 := int32(load32(mem, uint64(uint32(v4+int32(4)))))
 					t13 := int32(load32(mem, uint64(uint32(v4+int32(8)))))
-					m.Mfn1902(v3, t11, t12, t13)
+					m.Mfn1929(v3, t11, t12, t13)
 					mem = m.Mmemory
 					t14 := int64(load64(mem, uint64(uint32(v3))))
 					if t14 != int64(1) {
@@ -51753,7 +52826,7 @@ l0:
 l8:
 	m.Mg0 = v3 + int32(16)
 }
-func (m *Module) Mfn3802(v0 int32) {
+func (m *Module) Mfn3834(v0 int32) {
 	var v1, v2, v3, v4 int32
 	mem := m.Mmemory
 	{
@@ -51789,12 +52862,12 @@ func (m *Module) Mfn3802(v0 int32) {
 		}
 	}
 }
-func (m *Module) Mfn2637(v0, v1, v2, v3, v4 int32) {
+func (m *Module) Mfn2667(v0, v1, v2, v3, v4 int32) {
 	var v5 int32
 	t0 := m.Mg0
 	v5 = t0 - int32(16)
 	m.Mg0 = v5
-	m.Mfn3786(v5+int32(8), v0, v1, v2, v3, v4)
+	m.Mfn3818(v5+int32(8), v0, v1, v2, v3, v4)
 	mem := m.Mmemory
 	{
 		t1 := int32(load32(mem, uint64(uint32(v5))+8))
@@ -51809,7 +52882,7 @@ func (m *Module) Mfn2637(v0, v1, v2, v3, v4 int32) {
 l0:
 	m.Mg0 = v5 + int32(16)
 }
-func (m *Module) Mfn3796(v0, v1, v2 int32) {
+func (m *Module) Mfn3828(v0, v1, v2 int32) {
 	var v3, v4 int32
 	mem := m.Mmemory
 	{
@@ -51822,7 +52895,7 @@ func (m *Module) Mfn3796(v0, v1, v2 int32) {
 			if uint32(t2) <= uint32(t0-v4) {
 				goto l0
 			}
-			m.Mfn2637(v0, v4, v3, int32(1), int32(1))
+			m.Mfn2667(v0, v4, v3, int32(1), int32(1))
 			mem = m.Mmemory
 			t3 := int32(load32(mem, uint64(uint32(v0))+8))
 			v4 = t3
@@ -51842,7 +52915,7 @@ func (m *Module) Mfn3796(v0, v1, v2 int32) {
 l2:
 	store32(mem, uint64(uint32(v0))+8, uint32(v4+v3))
 }
-func (m *Module) Mfn3801(v0, v1, v2 int32) {
+func (m *Module) Mfn3833(v0, v1, v2 int32) {
 	var v3 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(16)
@@ -51851,18 +52924,18 @@ func (m *Module) Mfn3801(v0, v1, v2 int32) {
 	t1 := int32(load32(mem, uint64(uint32(v1))))
 	t2 := int32(load32(mem, uint64(uint32(v1))+4))
 	t3 := int32(load32(mem, uint64(uint32(v1))+8))
-	m.Mfn1149(v3+int32(8), t1, t2, t3)
+	m.Mfn1167(v3+int32(8), t1, t2, t3)
 	mem = m.Mmemory
 	t4 := int32(load32(mem, uint64(uint32(v3))+8))
 	t5 := int32(load32(mem, uint64(uint32(v3))+12))
-	t6 := m.Mfn1150(v2, t4, t5)
+	t6 := m.Mfn1168(v2, t4, t5)
 	mem = m.Mmemory
 	v1 = t6
 	mem[uint64(uint32(v0))] = byte(i32(1))
 	store32(mem, uint64(uint32(v0))+4, uint32(v1))
 	m.Mg0 = v3 + int32(16)
 }
-func (m *Module) Mfn3799(v0, v1, v2 int32) {
+func (m *Module) Mfn3831(v0, v1, v2 int32) {
 	var v3 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(16)
@@ -51871,18 +52944,18 @@ func (m *Module) Mfn3799(v0, v1, v2 int32) {
 	t1 := int32(load32(mem, uint64(uint32(v1))))
 	t2 := int32(load32(mem, uint64(uint32(v1))+4))
 	t3 := int32(load32(mem, uint64(uint32(v1))+8))
-	m.Mfn1149(v3+int32(8), t1, t2, t3)
+	m.Mfn1167(v3+int32(8), t1, t2, t3)
 	mem = m.Mmemory
 	t4 := int32(load32(mem, uint64(uint32(v3))+8))
 	t5 := int32(load32(mem, uint64(uint32(v3))+12))
-	t6 := m.Mfn1150(v2, t4, t5)
+	t6 := m.Mfn1168(v2, t4, t5)
 	mem = m.Mmemory
 	v1 = t6
 	store16(mem, uint64(uint32(v0)), uint16(i32(1)))
 	store32(mem, uint64(uint32(v0))+4, uint32(v1))
 	m.Mg0 = v3 + int32(16)
 }
-func (m *Module) Mfn3797(v0, v1 int32) int32 {
+func (m *Module) Mfn3829(v0, v1 int32) int32 {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -51891,16 +52964,16 @@ func (m *Module) Mfn3797(v0, v1 int32) int32 {
 	t1 := int32(load32(mem, uint64(uint32(v0))))
 	t2 := int32(load32(mem, uint64(uint32(v0))+4))
 	t3 := int32(load32(mem, uint64(uint32(v0))+8))
-	m.Mfn1149(v2+int32(8), t1, t2, t3)
+	m.Mfn1167(v2+int32(8), t1, t2, t3)
 	mem = m.Mmemory
 	t4 := int32(load32(mem, uint64(uint32(v2))+8))
 	t5 := int32(load32(mem, uint64(uint32(v2))+12))
-	t6 := m.Mfn1150(v1, t4, t5)
+	t6 := m.Mfn1168(v1, t4, t5)
 	v0 = t6
 	m.Mg0 = v2 + int32(16)
 	return v0
 }
-func (m *Module) Mfn3800(v0, v1 int32) {
+func (m *Module) Mfn3832(v0, v1 int32) {
 	var v2, v3 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -51921,11 +52994,11 @@ func (m *Module) Mfn3800(v0, v1 int32) {
 	}
 l0:
 	store32(mem, uint64(uint32(v2))+4, uint32(4))
-	m.Mfn3801(v0, v1, v2+int32(4))
+	m.Mfn3833(v0, v1, v2+int32(4))
 l1:
 	m.Mg0 = v2 + int32(16)
 }
-func (m *Module) Mfn3798(v0, v1 int32) int32 {
+func (m *Module) Mfn3830(v0, v1 int32) int32 {
 	var v2, v3, v4, v5, v6, v7 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(32)
@@ -51940,7 +53013,7 @@ func (m *Module) Mfn3798(v0, v1 int32) int32 {
 				t3 := v3
 				v4 = t2
 				if uint32(t3) < uint32(v4) {
-					m.Mfn16(v4, v3, v3, int32(581168))
+					m.Mfn16(v4, v3, v3, int32(581680))
 					mem = m.Mmemory
 					panic("wasm2go: unreachable")
 				}
@@ -51950,7 +53023,7 @@ func (m *Module) Mfn3798(v0, v1 int32) int32 {
 					}
 					store32(mem, uint64(uint32(v0))+8, uint32(v3))
 					store32(mem, uint64(uint32(v2))+20, uint32(4))
-					m.Mfn3799(v2+int32(12), v0, v2+int32(20))
+					m.Mfn3831(v2+int32(12), v0, v2+int32(20))
 					mem = m.Mmemory
 					v5 = v3
 					goto l2
@@ -51962,13 +53035,13 @@ func (m *Module) Mfn3798(v0, v1 int32) int32 {
 						t5 := int32(load32(mem, uint64(uint32(v0))))
 						v4 = t5 + v4
 						t6 := int32(mem[uint64(uint32(v4))+1])
-						t7 := int32(load16(mem, uint64(uint32(t6<<1))+579480))
+						t7 := int32(load16(mem, uint64(uint32(t6<<1))+579992))
 						t8 := int32(mem[uint64(uint32(v4))])
-						t9 := int32(load16(mem, uint64(uint32(t8<<1))+579992))
+						t9 := int32(load16(mem, uint64(uint32(t8<<1))+580504))
 						t10 := int32(mem[uint64(uint32(v4))+2])
-						t11 := int32(int16(load16(mem, uint64(uint32(t10<<1))+579992)))
+						t11 := int32(int16(load16(mem, uint64(uint32(t10<<1))+580504)))
 						t12 := int32(mem[uint64(uint32(v4))+3])
-						t13 := int32(int16(load16(mem, uint64(uint32(t12<<1))+579480)))
+						t13 := int32(int16(load16(mem, uint64(uint32(t12<<1))+579992)))
 						v4 = int32(int16(t7|t9))<<8 | t11 | t13
 						if v4 < int32(0) {
 							goto l3
@@ -51979,7 +53052,7 @@ func (m *Module) Mfn3798(v0, v1 int32) int32 {
 					}
 				l3:
 					store32(mem, uint64(uint32(v2))+20, uint32(12))
-					m.Mfn3799(v2+int32(12), v0, v2+int32(20))
+					m.Mfn3831(v2+int32(12), v0, v2+int32(20))
 					mem = m.Mmemory
 				}
 			l2:
@@ -51991,7 +53064,7 @@ func (m *Module) Mfn3798(v0, v1 int32) int32 {
 				v4 = t15
 				if v4&int32(64512) == int32(56320) {
 					store32(mem, uint64(uint32(v2))+20, uint32(20))
-					t45 := m.Mfn3797(v0, v2+int32(20))
+					t45 := m.Mfn3829(v0, v2+int32(20))
 					mem = m.Mmemory
 					v0 = t45
 					goto l16
@@ -52007,7 +53080,7 @@ func (m *Module) Mfn3798(v0, v1 int32) int32 {
 									if v0 != t43 {
 										goto l21
 									}
-									m.Mfn487(v1)
+									m.Mfn500(v1)
 									mem = m.Mmemory
 								}
 							l21:
@@ -52024,7 +53097,7 @@ func (m *Module) Mfn3798(v0, v1 int32) int32 {
 								if uint32(t38-v3) > uint32(3) {
 									goto l18
 								}
-								m.Mfn2637(v1, v3, int32(4), int32(1), int32(1))
+								m.Mfn2667(v1, v3, int32(4), int32(1), int32(1))
 								mem = m.Mmemory
 								t40 := int32(load32(mem, uint64(uint32(v1))+8))
 								v3 = t40
@@ -52052,7 +53125,7 @@ func (m *Module) Mfn3798(v0, v1 int32) int32 {
 					}
 					t16 := int32(load32(mem, uint64(uint32(v0))))
 					v6 = t16
-					m.Mfn3800(v2+int32(20), v0)
+					m.Mfn3832(v2+int32(20), v0)
 					mem = m.Mmemory
 					t17 := int32(mem[uint64(uint32(v2))+20])
 					if t17 == int32(1) {
@@ -52064,12 +53137,12 @@ func (m *Module) Mfn3798(v0, v1 int32) int32 {
 					{
 						if v7 != int32(92) {
 							store32(mem, uint64(uint32(v2))+20, uint32(23))
-							t37 := m.Mfn3797(v0, v2+int32(20))
+							t37 := m.Mfn3829(v0, v2+int32(20))
 							mem = m.Mmemory
 							v0 = t37
 							goto l16
 						}
-						m.Mfn3800(v2+int32(20), v0)
+						m.Mfn3832(v2+int32(20), v0)
 						mem = m.Mmemory
 						t19 := int32(mem[uint64(uint32(v2))+20])
 						if t19 == int32(1) {
@@ -52081,13 +53154,13 @@ func (m *Module) Mfn3798(v0, v1 int32) int32 {
 							if t20 != int32(117) {
 								store32(mem, uint64(uint32(v0))+8, uint32(v7))
 								store32(mem, uint64(uint32(v2))+20, uint32(23))
-								t36 := m.Mfn3797(v0, v2+int32(20))
+								t36 := m.Mfn3829(v0, v2+int32(20))
 								mem = m.Mmemory
 								v0 = t36
 								goto l16
 							}
 							if uint32(v3) < uint32(v7) {
-								m.Mfn16(v7, v3, v3, int32(581168))
+								m.Mfn16(v7, v3, v3, int32(581680))
 								mem = m.Mmemory
 								panic("wasm2go: unreachable")
 							}
@@ -52096,7 +53169,7 @@ func (m *Module) Mfn3798(v0, v1 int32) int32 {
 							}
 							store32(mem, uint64(uint32(v0))+8, uint32(v3))
 							store32(mem, uint64(uint32(v2))+20, uint32(4))
-							m.Mfn3799(v2+int32(12), v0, v2+int32(20))
+							m.Mfn3831(v2+int32(12), v0, v2+int32(20))
 							mem = m.Mmemory
 							goto l12
 						l11:
@@ -52104,13 +53177,13 @@ func (m *Module) Mfn3798(v0, v1 int32) int32 {
 							{
 								v3 = v6 + v7
 								t21 := int32(mem[uint64(uint32(v3))+1])
-								t22 := int32(load16(mem, uint64(uint32(t21<<1))+579480))
+								t22 := int32(load16(mem, uint64(uint32(t21<<1))+579992))
 								t23 := int32(mem[uint64(uint32(v3))])
-								t24 := int32(load16(mem, uint64(uint32(t23<<1))+579992))
+								t24 := int32(load16(mem, uint64(uint32(t23<<1))+580504))
 								t25 := int32(mem[uint64(uint32(v3))+2])
-								t26 := int32(int16(load16(mem, uint64(uint32(t25<<1))+579992)))
+								t26 := int32(int16(load16(mem, uint64(uint32(t25<<1))+580504)))
 								t27 := int32(mem[uint64(uint32(v3))+3])
-								t28 := int32(int16(load16(mem, uint64(uint32(t27<<1))+579480)))
+								t28 := int32(int16(load16(mem, uint64(uint32(t27<<1))+579992)))
 								v3 = int32(int16(t22|t24))<<8 | t26 | t28
 								if v3 < int32(0) {
 									goto l13
@@ -52121,7 +53194,7 @@ func (m *Module) Mfn3798(v0, v1 int32) int32 {
 							}
 						l13:
 							store32(mem, uint64(uint32(v2))+20, uint32(12))
-							m.Mfn3799(v2+int32(12), v0, v2+int32(20))
+							m.Mfn3831(v2+int32(12), v0, v2+int32(20))
 							mem = m.Mmemory
 						l12:
 							t29 := int32(load16(mem, uint64(uint32(v2))+12))
@@ -52133,7 +53206,7 @@ func (m *Module) Mfn3798(v0, v1 int32) int32 {
 								v3 = t30
 								if uint32((v3+int32(8192))&int32(0xffff)) < uint32(64512) {
 									store32(mem, uint64(uint32(v2))+20, uint32(20))
-									t35 := m.Mfn3797(v0, v2+int32(20))
+									t35 := m.Mfn3829(v0, v2+int32(20))
 									mem = m.Mmemory
 									v0 = t35
 									goto l16
@@ -52147,7 +53220,7 @@ func (m *Module) Mfn3798(v0, v1 int32) int32 {
 									if uint32(t31-v0) > uint32(3) {
 										goto l15
 									}
-									m.Mfn2637(v1, v0, int32(4), int32(1), int32(1))
+									m.Mfn2667(v1, v0, int32(4), int32(1), int32(1))
 									mem = m.Mmemory
 									t33 := int32(load32(mem, uint64(uint32(v1))+8))
 									v0 = t33
@@ -52180,7 +53253,7 @@ l16:
 	m.Mg0 = v2 + int32(32)
 	return v0
 }
-func (m *Module) Mfn3795(v0, v1, v2 int32) {
+func (m *Module) Mfn3827(v0, v1, v2 int32) {
 	var v3 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(16)
@@ -52189,23 +53262,23 @@ func (m *Module) Mfn3795(v0, v1, v2 int32) {
 	t1 := int32(load32(mem, uint64(uint32(v1))))
 	t2 := int32(load32(mem, uint64(uint32(v1))+4))
 	t3 := int32(load32(mem, uint64(uint32(v1))+8))
-	m.Mfn1149(v3+int32(8), t1, t2, t3)
+	m.Mfn1167(v3+int32(8), t1, t2, t3)
 	mem = m.Mmemory
 	t4 := int32(load32(mem, uint64(uint32(v3))+8))
 	t5 := int32(load32(mem, uint64(uint32(v3))+12))
-	t6 := m.Mfn1150(v2, t4, t5)
+	t6 := m.Mfn1168(v2, t4, t5)
 	mem = m.Mmemory
 	v1 = t6
 	store32(mem, uint64(uint32(v0)), uint32(2))
 	store32(mem, uint64(uint32(v0))+4, uint32(v1))
 	m.Mg0 = v3 + int32(16)
 }
-func (m *Module) Mfn3806(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn3838(v0, v1, v2, v3 int32) {
 	var v4, v5, v6 int32
 	t0 := m.Mg0
 	v4 = t0 - int32(32)
 	m.Mg0 = v4
-	m.Mfn524(v4+int32(8), v2, v3)
+	m.Mfn537(v4+int32(8), v2, v3)
 	mem := m.Mmemory
 	{
 		{
@@ -52218,7 +53291,7 @@ func (m *Module) Mfn3806(v0, v1, v2, v3 int32) {
 			t3 := int32(load32(mem, uint64(uint32(v1))))
 			t4 := int32(load32(mem, uint64(uint32(v1))+4))
 			t5 := int32(load32(mem, uint64(uint32(v1))+8))
-			m.Mfn1149(v4, t3, t4, t5)
+			m.Mfn1167(v4, t3, t4, t5)
 			mem = m.Mmemory
 			t6 := int32(load32(mem, uint64(uint32(v4))))
 			v6 = t6
@@ -52233,7 +53306,7 @@ func (m *Module) Mfn3806(v0, v1, v2, v3 int32) {
 			if uint32(v3) > uint32(v1) {
 				p10 = int32(0)
 			}
-			t11 := m.Mfn1150(t8, t9, p10)
+			t11 := m.Mfn1168(t8, t9, p10)
 			mem = m.Mmemory
 			v3 = t11
 			goto l1
@@ -52249,7 +53322,7 @@ l1:
 	store32(mem, uint64(uint32(v0))+4, uint32(v3))
 	m.Mg0 = v4 + int32(32)
 }
-func (m *Module) Mfn2521(v0, v1, v2 int32) {
+func (m *Module) Mfn2551(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	var v12 int64
 	t0 := m.Mg0
@@ -52269,7 +53342,7 @@ func (m *Module) Mfn2521(v0, v1, v2 int32) {
 			}
 			{
 				if uint32(v4) >= uint32(v5) {
-					m.Mfn182(v4, v5, int32(576792))
+					m.Mfn183(v4, v5, int32(577304))
 					mem = m.Mmemory
 					panic("wasm2go: unreachable")
 				}
@@ -52296,7 +53369,7 @@ func (m *Module) Mfn2521(v0, v1, v2 int32) {
 					v11 = v9
 					if v7 == 0 {
 						store32(mem, uint64(uint32(v1))+8, uint32(v10&int32(-8)+v8))
-						m.Mfn3802(v1)
+						m.Mfn3834(v1)
 						mem = m.Mmemory
 						t9 := int32(load32(mem, uint64(uint32(v1))+4))
 						v5 = t9
@@ -52325,7 +53398,7 @@ func (m *Module) Mfn2521(v0, v1, v2 int32) {
 				goto l0
 			}
 			if uint32(v7) >= uint32(v5) {
-				m.Mfn182(v7, v5, int32(576496))
+				m.Mfn183(v7, v5, int32(577008))
 				mem = m.Mmemory
 				panic("wasm2go: unreachable")
 			}
@@ -52337,11 +53410,11 @@ func (m *Module) Mfn2521(v0, v1, v2 int32) {
 				v6 = t12
 				if v6 == int32(92) {
 					if uint32(v7) < uint32(v4) {
-						m.Mfn16(v4, v7, v5, int32(576544))
+						m.Mfn16(v4, v7, v5, int32(577056))
 						mem = m.Mmemory
 						panic("wasm2go: unreachable")
 					}
-					m.Mfn3796(v2, v11+v4, v9)
+					m.Mfn3828(v2, v11+v4, v9)
 					mem = m.Mmemory
 					t13 := v1
 					v9 = v7 + int32(1)
@@ -52360,7 +53433,7 @@ func (m *Module) Mfn2521(v0, v1, v2 int32) {
 						}
 					l11:
 						store32(mem, uint64(uint32(v3))+20, uint32(4))
-						m.Mfn3801(v3+int32(12), v1, v3+int32(20))
+						m.Mfn3833(v3+int32(12), v1, v3+int32(20))
 						mem = m.Mmemory
 						{
 							t16 := int32(mem[uint64(uint32(v3))+12])
@@ -52388,7 +53461,7 @@ func (m *Module) Mfn2521(v0, v1, v2 int32) {
 									if v7 != t35 {
 										goto l33
 									}
-									m.Mfn487(v2)
+									m.Mfn500(v2)
 									mem = m.Mmemory
 								}
 							l33:
@@ -52405,7 +53478,7 @@ func (m *Module) Mfn2521(v0, v1, v2 int32) {
 									if v7 != t38 {
 										goto l34
 									}
-									m.Mfn487(v2)
+									m.Mfn500(v2)
 									mem = m.Mmemory
 								}
 							l34:
@@ -52422,7 +53495,7 @@ func (m *Module) Mfn2521(v0, v1, v2 int32) {
 									if v7 != t41 {
 										goto l35
 									}
-									m.Mfn487(v2)
+									m.Mfn500(v2)
 									mem = m.Mmemory
 								}
 							l35:
@@ -52447,7 +53520,7 @@ func (m *Module) Mfn2521(v0, v1, v2 int32) {
 									if v7 != t29 {
 										goto l31
 									}
-									m.Mfn487(v2)
+									m.Mfn500(v2)
 									mem = m.Mmemory
 								}
 							l31:
@@ -52464,7 +53537,7 @@ func (m *Module) Mfn2521(v0, v1, v2 int32) {
 									if v7 != t32 {
 										goto l32
 									}
-									m.Mfn487(v2)
+									m.Mfn500(v2)
 									mem = m.Mmemory
 								}
 							l32:
@@ -52485,7 +53558,7 @@ func (m *Module) Mfn2521(v0, v1, v2 int32) {
 								if v7 != t20 {
 									goto l27
 								}
-								m.Mfn487(v2)
+								m.Mfn500(v2)
 								mem = m.Mmemory
 							}
 						l27:
@@ -52503,7 +53576,7 @@ func (m *Module) Mfn2521(v0, v1, v2 int32) {
 								if v7 != t26 {
 									goto l30
 								}
-								m.Mfn487(v2)
+								m.Mfn500(v2)
 								mem = m.Mmemory
 							}
 						l30:
@@ -52521,7 +53594,7 @@ func (m *Module) Mfn2521(v0, v1, v2 int32) {
 								if v7 != t23 {
 									goto l29
 								}
-								m.Mfn487(v2)
+								m.Mfn500(v2)
 								mem = m.Mmemory
 							}
 						l29:
@@ -52533,7 +53606,7 @@ func (m *Module) Mfn2521(v0, v1, v2 int32) {
 						}
 						goto l20
 					l26:
-						t43 := m.Mfn3798(v1, v2)
+						t43 := m.Mfn3830(v1, v2)
 						mem = m.Mmemory
 						v7 = t43
 					}
@@ -52548,7 +53621,7 @@ func (m *Module) Mfn2521(v0, v1, v2 int32) {
 				}
 				store32(mem, uint64(uint32(v1))+8, uint32(v7+int32(1)))
 				store32(mem, uint64(uint32(v3))+20, uint32(16))
-				m.Mfn3795(v0, v1, v3+int32(20))
+				m.Mfn3827(v0, v1, v3+int32(20))
 				mem = m.Mmemory
 				goto l9
 			}
@@ -52558,12 +53631,12 @@ func (m *Module) Mfn2521(v0, v1, v2 int32) {
 			t44 := int32(load32(mem, uint64(uint32(v2))+8))
 			if t44 == 0 {
 				if uint32(v7) < uint32(v4) {
-					m.Mfn16(v4, v7, v5, int32(576528))
+					m.Mfn16(v4, v7, v5, int32(577040))
 					mem = m.Mmemory
 					panic("wasm2go: unreachable")
 				}
 				store32(mem, uint64(uint32(v1))+8, uint32(v7+int32(1)))
-				m.Mfn3806(v3+int32(20), v1, v11+v4, v7-v4)
+				m.Mfn3838(v3+int32(20), v1, v11+v4, v7-v4)
 				mem = m.Mmemory
 				{
 					{
@@ -52588,17 +53661,17 @@ func (m *Module) Mfn2521(v0, v1, v2 int32) {
 				goto l9
 			}
 			if uint32(v7) < uint32(v4) {
-				m.Mfn16(v4, v7, v5, int32(0x8cc00))
+				m.Mfn16(v4, v7, v5, int32(577024))
 				mem = m.Mmemory
 				panic("wasm2go: unreachable")
 			}
-			m.Mfn3796(v2, v11+v4, v9)
+			m.Mfn3828(v2, v11+v4, v9)
 			mem = m.Mmemory
 			v11 = int32(1)
 			store32(mem, uint64(uint32(v1))+8, uint32(v7+int32(1)))
 			t45 := int32(load32(mem, uint64(uint32(v2))+4))
 			t46 := int32(load32(mem, uint64(uint32(v2))+8))
-			m.Mfn3806(v3+int32(20), v1, t45, t46)
+			m.Mfn3838(v3+int32(20), v1, t45, t46)
 			mem = m.Mmemory
 			{
 				{
@@ -52623,12 +53696,12 @@ func (m *Module) Mfn2521(v0, v1, v2 int32) {
 		}
 	l0:
 		store32(mem, uint64(uint32(v3))+20, uint32(4))
-		m.Mfn3795(v0, v1, v3+int32(20))
+		m.Mfn3827(v0, v1, v3+int32(20))
 		mem = m.Mmemory
 		goto l9
 	l20:
 		store32(mem, uint64(uint32(v3))+20, uint32(12))
-		t53 := m.Mfn3797(v1, v3+int32(20))
+		t53 := m.Mfn3829(v1, v3+int32(20))
 		mem = m.Mmemory
 		v7 = t53
 	}
@@ -52638,7 +53711,7 @@ l14:
 l9:
 	m.Mg0 = v3 + int32(32)
 }
-func (m *Module) Mfn2530(v0, v1, v2, v3, v4 int32) {
+func (m *Module) Mfn2560(v0, v1, v2, v3, v4 int32) {
 	var v5, v6 int32
 	t0 := m.Mg0
 	v5 = t0 - int32(32)
@@ -52654,11 +53727,11 @@ func (m *Module) Mfn2530(v0, v1, v2, v3, v4 int32) {
 				t7 := int32(load32(mem, uint64(uint32(v1))+12))
 				t8 := int32(load32(mem, uint64(uint32(v1))+16))
 				t9 := int32(load32(mem, uint64(uint32(v1))+20))
-				m.Mfn1149(v5+int32(8), t7, t8, t9)
+				m.Mfn1167(v5+int32(8), t7, t8, t9)
 				mem = m.Mmemory
 				t10 := int32(load32(mem, uint64(uint32(v5))+8))
 				t11 := int32(load32(mem, uint64(uint32(v5))+12))
-				t12 := m.Mfn1150(v5+int32(20), t10, t11)
+				t12 := m.Mfn1168(v5+int32(20), t10, t11)
 				mem = m.Mmemory
 				store32(mem, uint64(uint32(v0))+4, uint32(t12))
 				v3 = int32(1)
@@ -52703,7 +53776,7 @@ l4:
 	store32(mem, uint64(uint32(v0)), uint32(v3))
 	m.Mg0 = v5 + int32(32)
 }
-func (m *Module) Mfn2528(v0, v1, v2 int32, v3 int64, v4 int32) {
+func (m *Module) Mfn2558(v0, v1, v2 int32, v3 int64, v4 int32) {
 	var v5 int32
 	var v6 float64
 	var v7 int32
@@ -52733,11 +53806,11 @@ func (m *Module) Mfn2528(v0, v1, v2 int32, v3 int64, v4 int32) {
 							t4 := int32(load32(mem, uint64(uint32(v1))+12))
 							t5 := int32(load32(mem, uint64(uint32(v1))+16))
 							t6 := int32(load32(mem, uint64(uint32(v1))+20))
-							m.Mfn1149(v5, t4, t5, t6)
+							m.Mfn1167(v5, t4, t5, t6)
 							mem = m.Mmemory
 							t7 := int32(load32(mem, uint64(uint32(v5))))
 							t8 := int32(load32(mem, uint64(uint32(v5))+4))
-							t9 := m.Mfn1150(v5+int32(20), t7, t8)
+							t9 := m.Mfn1168(v5+int32(20), t7, t8)
 							mem = m.Mmemory
 							store32(mem, uint64(uint32(v0))+4, uint32(t9))
 							goto l5
@@ -52753,7 +53826,7 @@ func (m *Module) Mfn2528(v0, v1, v2 int32, v3 int64, v4 int32) {
 					}
 				}
 			l0:
-				t3 := math.Float64frombits(load64(mem, uint64(uint32(v7<<3))+577008))
+				t3 := math.Float64frombits(load64(mem, uint64(uint32(v7<<3))+577520))
 				v8 = t3
 				if v4 > int32(-1) {
 					goto l4
@@ -52770,11 +53843,11 @@ func (m *Module) Mfn2528(v0, v1, v2 int32, v3 int64, v4 int32) {
 			t10 := int32(load32(mem, uint64(uint32(v1))+12))
 			t11 := int32(load32(mem, uint64(uint32(v1))+16))
 			t12 := int32(load32(mem, uint64(uint32(v1))+20))
-			m.Mfn1149(v5+int32(8), t10, t11, t12)
+			m.Mfn1167(v5+int32(8), t10, t11, t12)
 			mem = m.Mmemory
 			t13 := int32(load32(mem, uint64(uint32(v5))+8))
 			t14 := int32(load32(mem, uint64(uint32(v5))+12))
-			t15 := m.Mfn1150(v5+int32(20), t13, t14)
+			t15 := m.Mfn1168(v5+int32(20), t13, t14)
 			mem = m.Mmemory
 			store32(mem, uint64(uint32(v0))+4, uint32(t15))
 		}
@@ -52794,7 +53867,7 @@ l6:
 	store32(mem, uint64(uint32(v0)), uint32(v4))
 	m.Mg0 = v5 + int32(32)
 }
-func (m *Module) Mfn2527(v0, v1, v2 int32, v3 int64, v4 int32) {
+func (m *Module) Mfn2557(v0, v1, v2 int32, v3 int64, v4 int32) {
 	var v5, v6, v7, v8, v9, v10, v11 int32
 	t0 := m.Mg0
 	v5 = t0 - int32(32)
@@ -52835,11 +53908,11 @@ l0:
 		if uint32(v8) >= uint32(v9) {
 			store32(mem, uint64(uint32(v5))+20, uint32(5))
 			t20 := int32(load32(mem, uint64(uint32(v1))+12))
-			m.Mfn1149(v5+int32(8), t20, v9, v8)
+			m.Mfn1167(v5+int32(8), t20, v9, v8)
 			mem = m.Mmemory
 			t21 := int32(load32(mem, uint64(uint32(v5))+8))
 			t22 := int32(load32(mem, uint64(uint32(v5))+12))
-			t23 := m.Mfn1150(v5+int32(20), t21, t22)
+			t23 := m.Mfn1168(v5+int32(20), t21, t22)
 			mem = m.Mmemory
 			v7 = t23
 			store32(mem, uint64(uint32(v0)), uint32(1))
@@ -52892,16 +53965,16 @@ l0:
 				if v3 == 0 {
 					p19 = 1
 				}
-				m.Mfn2530(t16, t17, t18, p19, v6)
+				m.Mfn2560(t16, t17, t18, p19, v6)
 				mem = m.Mmemory
 				goto l5
 			}
 			store32(mem, uint64(uint32(v5))+20, uint32(13))
-			m.Mfn1149(v5, v10, v9, v7)
+			m.Mfn1167(v5, v10, v9, v7)
 			mem = m.Mmemory
 			t11 := int32(load32(mem, uint64(uint32(v5))))
 			t12 := int32(load32(mem, uint64(uint32(v5))+4))
-			t13 := m.Mfn1150(v5+int32(20), t11, t12)
+			t13 := m.Mfn1168(v5+int32(20), t11, t12)
 			mem = m.Mmemory
 			v7 = t13
 			store32(mem, uint64(uint32(v0)), uint32(1))
@@ -52952,11 +54025,11 @@ l6:
 		v7 = p33
 	}
 l11:
-	m.Mfn2528(v0, v1, v2, v3, v7)
+	m.Mfn2558(v0, v1, v2, v3, v7)
 l5:
 	m.Mg0 = v5 + int32(32)
 }
-func (m *Module) Mfn2529(v0, v1, v2 int32, v3 int64, v4 int32) {
+func (m *Module) Mfn2559(v0, v1, v2 int32, v3 int64, v4 int32) {
 	var v5, v6, v7, v8 int32
 	mem := m.Mmemory
 	{
@@ -52991,12 +54064,12 @@ func (m *Module) Mfn2529(v0, v1, v2 int32, v3 int64, v4 int32) {
 		}
 	}
 l0:
-	m.Mfn2528(v0, v1, v2, v3, v4)
+	m.Mfn2558(v0, v1, v2, v3, v4)
 	return
 l3:
-	m.Mfn2527(v0, v1, v2, v3, v4)
+	m.Mfn2557(v0, v1, v2, v3, v4)
 }
-func (m *Module) Mfn2526(v0, v1, v2 int32, v3 int64, v4 int32) {
+func (m *Module) Mfn2556(v0, v1, v2 int32, v3 int64, v4 int32) {
 	var v5, v6, v7, v8, v9, v10, v11, v12, v13 int32
 	t0 := m.Mg0
 	v5 = t0 - int32(32)
@@ -53035,7 +54108,7 @@ func (m *Module) Mfn2526(v0, v1, v2 int32, v3 int64, v4 int32) {
 							if v11|int32(32) != int32(101) {
 								goto l4
 							}
-							m.Mfn2527(v0, v1, v2, v3, v7)
+							m.Mfn2557(v0, v1, v2, v3, v7)
 							mem = m.Mmemory
 							goto l3
 						}
@@ -53049,11 +54122,11 @@ func (m *Module) Mfn2526(v0, v1, v2 int32, v3 int64, v4 int32) {
 						if uint32(v8) < uint32(v7) {
 							p11 = t10
 						}
-						m.Mfn1149(t7, t8, t9, p11)
+						m.Mfn1167(t7, t8, t9, p11)
 						mem = m.Mmemory
 						t12 := int32(load32(mem, uint64(uint32(v5))))
 						t13 := int32(load32(mem, uint64(uint32(v5))+4))
-						t14 := m.Mfn1150(v5+int32(20), t12, t13)
+						t14 := m.Mfn1168(v5+int32(20), t12, t13)
 						mem = m.Mmemory
 						v7 = t14
 						store32(mem, uint64(uint32(v0)), uint32(1))
@@ -53084,11 +54157,11 @@ func (m *Module) Mfn2526(v0, v1, v2 int32, v3 int64, v4 int32) {
 			v7 = v9 + v4
 			goto l4
 		l6:
-			m.Mfn2529(v0, v1, v2, v3, v6+v4)
+			m.Mfn2559(v0, v1, v2, v3, v6+v4)
 			mem = m.Mmemory
 			goto l3
 		l4:
-			m.Mfn2528(v0, v1, v2, v3, v7)
+			m.Mfn2558(v0, v1, v2, v3, v7)
 			mem = m.Mmemory
 			goto l3
 		}
@@ -53103,11 +54176,11 @@ func (m *Module) Mfn2526(v0, v1, v2 int32, v3 int64, v4 int32) {
 		if uint32(v8) < uint32(v7) {
 			p20 = t19
 		}
-		m.Mfn1149(t17, t16, t18, p20)
+		m.Mfn1167(t17, t16, t18, p20)
 		mem = m.Mmemory
 		t21 := int32(load32(mem, uint64(uint32(v5))+8))
 		t22 := int32(load32(mem, uint64(uint32(v5))+12))
-		t23 := m.Mfn1150(v5+int32(20), t21, t22)
+		t23 := m.Mfn1168(v5+int32(20), t21, t22)
 		mem = m.Mmemory
 		v7 = t23
 		store32(mem, uint64(uint32(v0)), uint32(1))
@@ -53116,7 +54189,7 @@ func (m *Module) Mfn2526(v0, v1, v2 int32, v3 int64, v4 int32) {
 l3:
 	m.Mg0 = v5 + int32(32)
 }
-func (m *Module) Mfn2524(v0, v1, v2 int32, v3 int64) {
+func (m *Module) Mfn2554(v0, v1, v2 int32, v3 int64) {
 	var v4, v5 int32
 	var v6, v7 int64
 	t0 := m.Mg0
@@ -53136,7 +54209,7 @@ func (m *Module) Mfn2524(v0, v1, v2 int32, v3 int64) {
 				t4 := int32(mem[uint64(uint32(t3+v5))])
 				v5 = t4
 				if v5 == int32(46) {
-					m.Mfn2526(v4, v1, v2, v3, int32(0))
+					m.Mfn2556(v4, v1, v2, v3, int32(0))
 					mem = m.Mmemory
 					t5 := int32(load32(mem, uint64(uint32(v4))))
 					if t5 != 0 {
@@ -53169,7 +54242,7 @@ func (m *Module) Mfn2524(v0, v1, v2 int32, v3 int64) {
 			v6 = int64(1)
 			goto l4
 		l2:
-			m.Mfn2527(v4, v1, v2, v3, int32(0))
+			m.Mfn2557(v4, v1, v2, v3, int32(0))
 			mem = m.Mmemory
 			t6 := int32(load32(mem, uint64(uint32(v4))))
 			if t6 == 0 {
@@ -53191,7 +54264,7 @@ l4:
 l7:
 	m.Mg0 = v4 + int32(16)
 }
-func (m *Module) Mfn2525(v0, v1, v2 int32, v3 int64) {
+func (m *Module) Mfn2555(v0, v1, v2 int32, v3 int64) {
 	var v4, v5, v6, v7, v8 int32
 	v4 = int32(0)
 	mem := m.Mmemory
@@ -53227,7 +54300,7 @@ func (m *Module) Mfn2525(v0, v1, v2 int32, v3 int64) {
 					goto l0
 				}
 			l3:
-				m.Mfn2527(v0, v1, v2, v3, v4)
+				m.Mfn2557(v0, v1, v2, v3, v4)
 				mem = m.Mmemory
 				return
 			}
@@ -53242,12 +54315,12 @@ func (m *Module) Mfn2525(v0, v1, v2 int32, v3 int64) {
 		v4 = v8
 	}
 l0:
-	m.Mfn2528(v0, v1, v2, v3, v4)
+	m.Mfn2558(v0, v1, v2, v3, v4)
 	return
 l2:
-	m.Mfn2526(v0, v1, v2, v3, v4)
+	m.Mfn2556(v0, v1, v2, v3, v4)
 }
-func (m *Module) Mfn2519(v0, v1, v2 int32) {
+func (m *Module) Mfn2549(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8 int32
 	var v9 int64
 	t0 := m.Mg0
@@ -53263,11 +54336,11 @@ func (m *Module) Mfn2519(v0, v1, v2 int32) {
 		if uint32(t3) >= uint32(v5) {
 			store32(mem, uint64(uint32(v3))+32, uint32(5))
 			t21 := int32(load32(mem, uint64(uint32(v1))+12))
-			m.Mfn1149(v3+int32(24), t21, v5, v4)
+			m.Mfn1167(v3+int32(24), t21, v5, v4)
 			mem = m.Mmemory
 			t22 := int32(load32(mem, uint64(uint32(v3))+24))
 			t23 := int32(load32(mem, uint64(uint32(v3))+28))
-			t24 := m.Mfn1150(v3+int32(32), t22, t23)
+			t24 := m.Mfn1168(v3+int32(32), t22, t23)
 			mem = m.Mmemory
 			v6 = t24
 			store64(mem, uint64(uint32(v0)), uint64(i64(-1)))
@@ -53315,16 +54388,16 @@ func (m *Module) Mfn2519(v0, v1, v2 int32) {
 						}
 					}
 				l6:
-					m.Mfn2524(v0, v1, v2, v9)
+					m.Mfn2554(v0, v1, v2, v9)
 					mem = m.Mmemory
 					goto l4
 				}
 				store32(mem, uint64(uint32(v3))+32, uint32(13))
-				m.Mfn1149(v3+int32(16), v7, v5, v6)
+				m.Mfn1167(v3+int32(16), v7, v5, v6)
 				mem = m.Mmemory
 				t16 := int32(load32(mem, uint64(uint32(v3))+16))
 				t17 := int32(load32(mem, uint64(uint32(v3))+20))
-				t18 := m.Mfn1150(v3+int32(32), t16, t17)
+				t18 := m.Mfn1168(v3+int32(32), t16, t17)
 				mem = m.Mmemory
 				v6 = t18
 				store64(mem, uint64(uint32(v0)), uint64(i64(-1)))
@@ -53347,11 +54420,11 @@ func (m *Module) Mfn2519(v0, v1, v2 int32) {
 					if uint32(v5) < uint32(v6) {
 						p12 = t11
 					}
-					m.Mfn1149(t8, t9, t10, p12)
+					m.Mfn1167(t8, t9, t10, p12)
 					mem = m.Mmemory
 					t13 := int32(load32(mem, uint64(uint32(v3))+8))
 					t14 := int32(load32(mem, uint64(uint32(v3))+12))
-					t15 := m.Mfn1150(v3+int32(32), t13, t14)
+					t15 := m.Mfn1168(v3+int32(32), t13, t14)
 					mem = m.Mmemory
 					v6 = t15
 					store64(mem, uint64(uint32(v0)), uint64(i64(-1)))
@@ -53360,13 +54433,13 @@ func (m *Module) Mfn2519(v0, v1, v2 int32) {
 				}
 			}
 		l2:
-			m.Mfn2524(v0, v1, v2, int64(0))
+			m.Mfn2554(v0, v1, v2, int64(0))
 			mem = m.Mmemory
 			goto l4
 		}
 	}
 l8:
-	m.Mfn2525(v3+int32(32), v1, v2, v9)
+	m.Mfn2555(v3+int32(32), v1, v2, v9)
 	mem = m.Mmemory
 	{
 		{
@@ -53389,7 +54462,7 @@ l11:
 l4:
 	m.Mg0 = v3 + int32(48)
 }
-func (m *Module) Mfn2520(v0, v1 int32) {
+func (m *Module) Mfn2550(v0, v1 int32) {
 	var v2 int32
 	var v3 float64
 	var v4 int64
@@ -53413,7 +54486,7 @@ func (m *Module) Mfn2520(v0, v1 int32) {
 			}
 		l3:
 			mem[uint64(uint32(v2))+8] = byte(i32(0))
-			m.Mfn212(v2 + int32(8))
+			m.Mfn213(v2 + int32(8))
 			mem = m.Mmemory
 			v1 = int32(2)
 			v4 = int64(2)
@@ -53440,7 +54513,7 @@ func (m *Module) Mfn2520(v0, v1 int32) {
 l5:
 	m.Mg0 = v2 + int32(32)
 }
-func (m *Module) Mfn2518(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2548(v0, v1, v2 int32) int32 {
 	var v3, v4, v5, v6, v7, v8, v9, v10 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(32)
@@ -53486,29 +54559,29 @@ func (m *Module) Mfn2518(v0, v1, v2 int32) int32 {
 				}
 			}
 			store32(mem, uint64(uint32(v3))+20, uint32(9))
-			m.Mfn1149(v3+int32(8), v7, v5, v8)
+			m.Mfn1167(v3+int32(8), v7, v5, v8)
 			mem = m.Mmemory
 			t9 := int32(load32(mem, uint64(uint32(v3))+8))
 			t10 := int32(load32(mem, uint64(uint32(v3))+12))
-			t11 := m.Mfn1150(v3+int32(20), t9, t10)
+			t11 := m.Mfn1168(v3+int32(20), t9, t10)
 			mem = m.Mmemory
 			v4 = t11
 			goto l1
 		}
 	l2:
 		store32(mem, uint64(uint32(v3))+20, uint32(5))
-		m.Mfn1149(v3, v7, v5, v6)
+		m.Mfn1167(v3, v7, v5, v6)
 		mem = m.Mmemory
 		t12 := int32(load32(mem, uint64(uint32(v3))))
 		t13 := int32(load32(mem, uint64(uint32(v3))+4))
-		t14 := m.Mfn1150(v3+int32(20), t12, t13)
+		t14 := m.Mfn1168(v3+int32(20), t12, t13)
 		v4 = t14
 	}
 l1:
 	m.Mg0 = v3 + int32(32)
 	return v4
 }
-func (m *Module) Mfn2522(v0, v1 int32) {
+func (m *Module) Mfn2552(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(64)
@@ -53561,11 +54634,11 @@ func (m *Module) Mfn2522(v0, v1 int32) {
 			if uint32(v6) < uint32(v5) {
 				p12 = t11
 			}
-			m.Mfn1149(t8, t9, t10, p12)
+			m.Mfn1167(t8, t9, t10, p12)
 			mem = m.Mmemory
 			t13 := int32(load32(mem, uint64(uint32(v2))+40))
 			t14 := int32(load32(mem, uint64(uint32(v2))+44))
-			t15 := m.Mfn1150(v2+int32(52), t13, t14)
+			t15 := m.Mfn1168(v2+int32(52), t13, t14)
 			mem = m.Mmemory
 			store32(mem, uint64(uint32(v0))+4, uint32(t15))
 			goto l3
@@ -53599,11 +54672,11 @@ func (m *Module) Mfn2522(v0, v1 int32) {
 					if uint32(v6) < uint32(v5) {
 						p48 = t47
 					}
-					m.Mfn1149(t44, t45, t46, p48)
+					m.Mfn1167(t44, t45, t46, p48)
 					mem = m.Mmemory
 					t49 := int32(load32(mem, uint64(uint32(v2))))
 					t50 := int32(load32(mem, uint64(uint32(v2))+4))
-					t51 := m.Mfn1150(v2+int32(52), t49, t50)
+					t51 := m.Mfn1168(v2+int32(52), t49, t50)
 					mem = m.Mmemory
 					store32(mem, uint64(uint32(v0))+4, uint32(t51))
 					goto l3
@@ -53659,11 +54732,11 @@ func (m *Module) Mfn2522(v0, v1 int32) {
 							if uint32(v6) < uint32(v5) {
 								p31 = t30
 							}
-							m.Mfn1149(t27, t28, t29, p31)
+							m.Mfn1167(t27, t28, t29, p31)
 							mem = m.Mmemory
 							t32 := int32(load32(mem, uint64(uint32(v2))+24))
 							t33 := int32(load32(mem, uint64(uint32(v2))+28))
-							t34 := m.Mfn1150(v2+int32(52), t32, t33)
+							t34 := m.Mfn1168(v2+int32(52), t32, t33)
 							mem = m.Mmemory
 							store32(mem, uint64(uint32(v0))+4, uint32(t34))
 							goto l3
@@ -53681,11 +54754,11 @@ func (m *Module) Mfn2522(v0, v1 int32) {
 					if uint32(v6) < uint32(v5) {
 						p23 = t22
 					}
-					m.Mfn1149(t19, t20, t21, p23)
+					m.Mfn1167(t19, t20, t21, p23)
 					mem = m.Mmemory
 					t24 := int32(load32(mem, uint64(uint32(v2))+8))
 					t25 := int32(load32(mem, uint64(uint32(v2))+12))
-					t26 := m.Mfn1150(v2+int32(52), t24, t25)
+					t26 := m.Mfn1168(v2+int32(52), t24, t25)
 					mem = m.Mmemory
 					store32(mem, uint64(uint32(v0))+4, uint32(t26))
 					goto l3
@@ -53710,11 +54783,11 @@ func (m *Module) Mfn2522(v0, v1 int32) {
 			if uint32(v6) < uint32(v5) {
 				p40 = t39
 			}
-			m.Mfn1149(t36, t37, t38, p40)
+			m.Mfn1167(t36, t37, t38, p40)
 			mem = m.Mmemory
 			t41 := int32(load32(mem, uint64(uint32(v2))+16))
 			t42 := int32(load32(mem, uint64(uint32(v2))+20))
-			t43 := m.Mfn1150(v2+int32(52), t41, t42)
+			t43 := m.Mfn1168(v2+int32(52), t41, t42)
 			mem = m.Mmemory
 			store32(mem, uint64(uint32(v0))+4, uint32(t43))
 			goto l3
@@ -53731,11 +54804,11 @@ func (m *Module) Mfn2522(v0, v1 int32) {
 		if uint32(v6) < uint32(v5) {
 			p56 = t55
 		}
-		m.Mfn1149(t52, t53, t54, p56)
+		m.Mfn1167(t52, t53, t54, p56)
 		mem = m.Mmemory
 		t57 := int32(load32(mem, uint64(uint32(v2))+32))
 		t58 := int32(load32(mem, uint64(uint32(v2))+36))
-		t59 := m.Mfn1150(v2+int32(52), t57, t58)
+		t59 := m.Mfn1168(v2+int32(52), t57, t58)
 		mem = m.Mmemory
 		store32(mem, uint64(uint32(v0))+4, uint32(t59))
 	}
@@ -53743,7 +54816,7 @@ l3:
 	mem[uint64(uint32(v0))] = byte(v8)
 	m.Mg0 = v2 + int32(64)
 }
-func (m *Module) Mfn2523(v0, v1 int32) {
+func (m *Module) Mfn2553(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(32)
@@ -53795,11 +54868,11 @@ func (m *Module) Mfn2523(v0, v1 int32) {
 			if uint32(v5) < uint32(v1) {
 				p12 = t11
 			}
-			m.Mfn1149(t8, t9, t10, p12)
+			m.Mfn1167(t8, t9, t10, p12)
 			mem = m.Mmemory
 			t13 := int32(load32(mem, uint64(uint32(v2))+8))
 			t14 := int32(load32(mem, uint64(uint32(v2))+12))
-			t15 := m.Mfn1150(v2+int32(20), t13, t14)
+			t15 := m.Mfn1168(v2+int32(20), t13, t14)
 			mem = m.Mmemory
 			v1 = t15
 			goto l3
@@ -53818,11 +54891,11 @@ func (m *Module) Mfn2523(v0, v1 int32) {
 		if uint32(v5) < uint32(v1) {
 			p20 = t19
 		}
-		m.Mfn1149(t16, t17, t18, p20)
+		m.Mfn1167(t16, t17, t18, p20)
 		mem = m.Mmemory
 		t21 := int32(load32(mem, uint64(uint32(v2))))
 		t22 := int32(load32(mem, uint64(uint32(v2))+4))
-		t23 := m.Mfn1150(v2+int32(20), t21, t22)
+		t23 := m.Mfn1168(v2+int32(20), t21, t22)
 		mem = m.Mmemory
 		v1 = t23
 	}
@@ -53832,11 +54905,11 @@ l3:
 	goto l5
 l4:
 	store32(mem, uint64(uint32(v3))+20, uint32(v1+int32(1)))
-	m.Mfn2517(v0, v3)
+	m.Mfn2547(v0, v3)
 l5:
 	m.Mg0 = v2 + int32(32)
 }
-func (m *Module) Mfn2517(v0, v1 int32) {
+func (m *Module) Mfn2547(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7, v8, v9, v10, v11, v12, v13 int32
 	var v14, v15, v16 int64
 	t0 := m.Mg0
@@ -53888,11 +54961,11 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 			if uint32(v5) < uint32(v4) {
 				p11 = t10
 			}
-			m.Mfn1149(t7, t8, t9, p11)
+			m.Mfn1167(t7, t8, t9, p11)
 			mem = m.Mmemory
 			t12 := int32(load32(mem, uint64(uint32(v2))+112))
 			t13 := int32(load32(mem, uint64(uint32(v2))+116))
-			t14 := m.Mfn1150(v2+int32(176), t12, t13)
+			t14 := m.Mfn1168(v2+int32(176), t12, t13)
 			mem = m.Mmemory
 			v4 = t14
 			mem[uint64(uint32(v0))] = byte(i32(255))
@@ -53910,7 +54983,7 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 						if v7 == int32(34) {
 							store32(mem, uint64(uint32(v1))+8, uint32(0))
 							store32(mem, uint64(uint32(v1))+20, uint32(v4+int32(1)))
-							m.Mfn2521(v2+int32(176), v6, v1)
+							m.Mfn2551(v2+int32(176), v6, v1)
 							mem = m.Mmemory
 							t38 := int32(load32(mem, uint64(uint32(v2))+180))
 							v8 = t38
@@ -53976,13 +55049,13 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 						}
 						if v7 == int32(45) {
 							store32(mem, uint64(uint32(v1))+20, uint32(v4+int32(1)))
-							m.Mfn2519(v2+int32(144), v1, int32(0))
+							m.Mfn2549(v2+int32(144), v1, int32(0))
 							mem = m.Mmemory
 							t37 := int64(load64(mem, uint64(uint32(v2))+144))
 							if t37 == int64(-1) {
 								goto l18
 							}
-							m.Mfn2520(v2+int32(120), v2+int32(144))
+							m.Mfn2550(v2+int32(120), v2+int32(144))
 							mem = m.Mmemory
 							goto l19
 						}
@@ -54045,11 +55118,11 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 											if uint32(v5) < uint32(v4) {
 												p51 = t50
 											}
-											m.Mfn1149(t47, t48, t49, p51)
+											m.Mfn1167(t47, t48, t49, p51)
 											mem = m.Mmemory
 											t52 := int32(load32(mem, uint64(uint32(v2))+72))
 											t53 := int32(load32(mem, uint64(uint32(v2))+76))
-											t54 := m.Mfn1150(v2+int32(176), t52, t53)
+											t54 := m.Mfn1168(v2+int32(176), t52, t53)
 											mem = m.Mmemory
 											v3 = t54
 											goto l31
@@ -54080,11 +55153,11 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 													if uint32(v5) < uint32(v4) {
 														p70 = t69
 													}
-													m.Mfn1149(t66, t67, t68, p70)
+													m.Mfn1167(t66, t67, t68, p70)
 													mem = m.Mmemory
 													t71 := int32(load32(mem, uint64(uint32(v2))+64))
 													t72 := int32(load32(mem, uint64(uint32(v2))+68))
-													t73 := m.Mfn1150(v2+int32(176), t71, t72)
+													t73 := m.Mfn1168(v2+int32(176), t71, t72)
 													mem = m.Mmemory
 													v3 = t73
 													goto l31
@@ -54125,11 +55198,11 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 												if uint32(v5) < uint32(v4) {
 													p62 = t61
 												}
-												m.Mfn1149(t58, t59, t60, p62)
+												m.Mfn1167(t58, t59, t60, p62)
 												mem = m.Mmemory
 												t63 := int32(load32(mem, uint64(uint32(v2))+48))
 												t64 := int32(load32(mem, uint64(uint32(v2))+52))
-												t65 := m.Mfn1150(v2+int32(176), t63, t64)
+												t65 := m.Mfn1168(v2+int32(176), t63, t64)
 												mem = m.Mmemory
 												v3 = t65
 												goto l31
@@ -54148,17 +55221,17 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 											if uint32(v5) < uint32(v4) {
 												p80 = t79
 											}
-											m.Mfn1149(t76, t77, t78, p80)
+											m.Mfn1167(t76, t77, t78, p80)
 											mem = m.Mmemory
 											t81 := int32(load32(mem, uint64(uint32(v2))+56))
 											t82 := int32(load32(mem, uint64(uint32(v2))+60))
-											t83 := m.Mfn1150(v2+int32(176), t81, t82)
+											t83 := m.Mfn1168(v2+int32(176), t81, t82)
 											mem = m.Mmemory
 											v3 = t83
 											goto l31
 										}
 									l33:
-										m.Mfn2517(v2+int32(176), v1)
+										m.Mfn2547(v2+int32(176), v1)
 										mem = m.Mmemory
 										t84 := int32(mem[uint64(uint32(v2))+176])
 										v8 = t84
@@ -54178,7 +55251,7 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 												if v9 != t93 {
 													goto l42
 												}
-												m.Mfn221(v2 + int32(272))
+												m.Mfn222(v2 + int32(272))
 												mem = m.Mmemory
 												t94 := int32(load32(mem, uint64(uint32(v2))+276))
 												v10 = t94
@@ -54216,7 +55289,7 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 									}
 									v4 = v8
 								l41:
-									m.Mfn212(v4)
+									m.Mfn213(v4)
 									mem = m.Mmemory
 									v4 = v4 + int32(24)
 									v9 = v9 + int32(-1)
@@ -54332,11 +55405,11 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 													if uint32(v7) < uint32(v4) {
 														p112 = t111
 													}
-													m.Mfn1149(t108, t109, t110, p112)
+													m.Mfn1167(t108, t109, t110, p112)
 													mem = m.Mmemory
 													t113 := int32(load32(mem, uint64(uint32(v2))+16))
 													t114 := int32(load32(mem, uint64(uint32(v2))+20))
-													t115 := m.Mfn1150(v2+int32(272), t113, t114)
+													t115 := m.Mfn1168(v2+int32(272), t113, t114)
 													mem = m.Mmemory
 													v4 = t115
 													goto l51
@@ -54355,11 +55428,11 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 												if uint32(v7) < uint32(v4) {
 													p126 = t125
 												}
-												m.Mfn1149(t122, t123, t124, p126)
+												m.Mfn1167(t122, t123, t124, p126)
 												mem = m.Mmemory
 												t127 := int32(load32(mem, uint64(uint32(v2))+40))
 												t128 := int32(load32(mem, uint64(uint32(v2))+44))
-												t129 := m.Mfn1150(v2+int32(272), t127, t128)
+												t129 := m.Mfn1168(v2+int32(272), t127, t128)
 												mem = m.Mmemory
 												v4 = t129
 												goto l51
@@ -54375,11 +55448,11 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 											if uint32(v7) < uint32(v4) {
 												p134 = t133
 											}
-											m.Mfn1149(t130, t131, t132, p134)
+											m.Mfn1167(t130, t131, t132, p134)
 											mem = m.Mmemory
 											t135 := int32(load32(mem, uint64(uint32(v2))+32))
 											t136 := int32(load32(mem, uint64(uint32(v2))+36))
-											t137 := m.Mfn1150(v2+int32(272), t135, t136)
+											t137 := m.Mfn1168(v2+int32(272), t135, t136)
 											mem = m.Mmemory
 											v4 = t137
 											goto l51
@@ -54405,11 +55478,11 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 								if uint32(v7) < uint32(v4) {
 									p143 = t142
 								}
-								m.Mfn1149(t139, t140, t141, p143)
+								m.Mfn1167(t139, t140, t141, p143)
 								mem = m.Mmemory
 								t144 := int32(load32(mem, uint64(uint32(v2))+24))
 								t145 := int32(load32(mem, uint64(uint32(v2))+28))
-								t146 := m.Mfn1150(v2+int32(272), t144, t145)
+								t146 := m.Mfn1168(v2+int32(272), t144, t145)
 								mem = m.Mmemory
 								v4 = t146
 							}
@@ -54421,13 +55494,13 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 							if v6 != 0 {
 								mem[uint64(uint32(v2))+120] = byte(i32(255))
 								store32(mem, uint64(uint32(v2))+124, uint32(v3))
-								m.Mfn2325(v2 + int32(200))
+								m.Mfn2354(v2 + int32(200))
 								mem = m.Mmemory
 								goto l19
 							}
 							mem[uint64(uint32(v2))+120] = byte(i32(255))
 							store32(mem, uint64(uint32(v2))+124, uint32(v4))
-							m.Mfn208(v2 + int32(176))
+							m.Mfn209(v2 + int32(176))
 							mem = m.Mmemory
 							goto l19
 						}
@@ -54442,11 +55515,11 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 						if uint32(v5) < uint32(v4) {
 							p21 = t20
 						}
-						m.Mfn1149(t17, t18, t19, p21)
+						m.Mfn1167(t17, t18, t19, p21)
 						mem = m.Mmemory
 						t22 := int32(load32(mem, uint64(uint32(v2))+8))
 						t23 := int32(load32(mem, uint64(uint32(v2))+12))
-						t24 := m.Mfn1150(v2+int32(176), t22, t23)
+						t24 := m.Mfn1168(v2+int32(176), t22, t23)
 						mem = m.Mmemory
 						v4 = t24
 						mem[uint64(uint32(v0))] = byte(i32(255))
@@ -54461,7 +55534,7 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 						if v7 == int32(102) {
 							store32(mem, uint64(uint32(v1))+20, uint32(v4+int32(1)))
 							{
-								t36 := m.Mfn2518(v1, int32(295502), int32(4))
+								t36 := m.Mfn2548(v1, int32(295758), int32(4))
 								mem = m.Mmemory
 								v4 = t36
 								if v4 == 0 {
@@ -54477,7 +55550,7 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 							goto l7
 						}
 						store32(mem, uint64(uint32(v1))+20, uint32(v4+int32(1)))
-						t25 := m.Mfn2518(v1, int32(295496), int32(3))
+						t25 := m.Mfn2548(v1, int32(295752), int32(3))
 						mem = m.Mmemory
 						v4 = t25
 						if v4 == 0 {
@@ -54492,7 +55565,7 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 					if v7 == int32(116) {
 						store32(mem, uint64(uint32(v1))+20, uint32(v4+int32(1)))
 						{
-							t35 := m.Mfn2518(v1, int32(295499), int32(3))
+							t35 := m.Mfn2548(v1, int32(295755), int32(3))
 							mem = m.Mmemory
 							v4 = t35
 							if v4 == 0 {
@@ -54523,11 +55596,11 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 								if uint32(v5) < uint32(v4) {
 									p239 = t238
 								}
-								m.Mfn1149(t235, t236, t237, p239)
+								m.Mfn1167(t235, t236, t237, p239)
 								mem = m.Mmemory
 								t240 := int32(load32(mem, uint64(uint32(v2))+80))
 								t241 := int32(load32(mem, uint64(uint32(v2))+84))
-								t242 := m.Mfn1150(v2+int32(176), t240, t241)
+								t242 := m.Mfn1168(v2+int32(176), t240, t241)
 								mem = m.Mmemory
 								v4 = t242
 								mem[uint64(uint32(v0))] = byte(i32(255))
@@ -54537,7 +55610,7 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 							store32(mem, uint64(uint32(v1))+20, uint32(v4+int32(1)))
 							mem[uint64(uint32(v2))+232] = byte(i32(1))
 							store32(mem, uint64(uint32(v2))+228, uint32(v1))
-							m.Mfn2522(v2+int32(176), v2+int32(228))
+							m.Mfn2552(v2+int32(176), v2+int32(228))
 							mem = m.Mmemory
 							{
 								t151 := int32(mem[uint64(uint32(v2))+176])
@@ -54556,7 +55629,7 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 										store32(mem, uint64(uint32(v4))+8, uint32(0))
 										t155 := int32(load32(mem, uint64(uint32(v4))+20))
 										store32(mem, uint64(uint32(v4))+20, uint32(t155+int32(1)))
-										m.Mfn2521(v2+int32(176), v4+int32(12), v4)
+										m.Mfn2551(v2+int32(176), v4+int32(12), v4)
 										mem = m.Mmemory
 										t156 := int32(load32(mem, uint64(uint32(v2))+180))
 										v4 = t156
@@ -54602,26 +55675,26 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 									store32(mem, uint64(uint32(v2))+280, uint32(v8))
 									store32(mem, uint64(uint32(v2))+276, uint32(v5))
 									store32(mem, uint64(uint32(v2))+272, uint32(v4))
-									m.Mfn2523(v2+int32(248), v2+int32(228))
+									m.Mfn2553(v2+int32(248), v2+int32(228))
 									mem = m.Mmemory
 									{
 										t160 := int32(mem[uint64(uint32(v2))+248])
 										if t160 != int32(255) {
-											m.Mfn207(v2+int32(176), v2+int32(236), v2+int32(272), v2+int32(248))
+											m.Mfn208(v2+int32(176), v2+int32(236), v2+int32(272), v2+int32(248))
 											mem = m.Mmemory
 											{
 												t161 := int32(mem[uint64(uint32(v2))+176])
 												if t161 == int32(255) {
 													goto l71
 												}
-												m.Mfn208(v2 + int32(176))
+												m.Mfn209(v2 + int32(176))
 												mem = m.Mmemory
 											}
 										l71:
 											v5 = v2 + int32(272) + int32(4)
 											v7 = v2 + int32(176) + int32(4)
 										l81:
-											m.Mfn2522(v2+int32(176), v2+int32(228))
+											m.Mfn2552(v2+int32(176), v2+int32(228))
 											mem = m.Mmemory
 											{
 												{
@@ -54652,7 +55725,7 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 												store32(mem, uint64(uint32(v4))+8, uint32(0))
 												t166 := int32(load32(mem, uint64(uint32(v4))+20))
 												store32(mem, uint64(uint32(v4))+20, uint32(t166+int32(1)))
-												m.Mfn2521(v2+int32(176), v4+int32(12), v4)
+												m.Mfn2551(v2+int32(176), v4+int32(12), v4)
 												mem = m.Mmemory
 												t167 := int32(load32(mem, uint64(uint32(v2))+180))
 												v9 = t167
@@ -54695,7 +55768,7 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 											l79:
 												v3 = v4
 											l77:
-												m.Mfn2523(v2+int32(176), v2+int32(228))
+												m.Mfn2553(v2+int32(176), v2+int32(228))
 												mem = m.Mmemory
 												t171 := int32(mem[uint64(uint32(v2))+176])
 												if t171 != int32(255) {
@@ -54731,13 +55804,13 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 													store64(mem, uint64(uint32(v2))+320, uint64(t184))
 													t185 := int64(load64(mem, uint64(uint32(v5))))
 													store64(mem, uint64(uint32(v2))+312, uint64(t185))
-													m.Mfn207(v2+int32(176), v2+int32(236), v2+int32(300), v2+int32(312))
+													m.Mfn208(v2+int32(176), v2+int32(236), v2+int32(300), v2+int32(312))
 													mem = m.Mmemory
 													t186 := int32(mem[uint64(uint32(v2))+176])
 													if t186 == int32(255) {
 														goto l81
 													}
-													m.Mfn208(v2 + int32(176))
+													m.Mfn209(v2 + int32(176))
 													mem = m.Mmemory
 													goto l81
 												}
@@ -54845,11 +55918,11 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 												if uint32(v7) < uint32(v4) {
 													p209 = t208
 												}
-												m.Mfn1149(t205, t206, t207, p209)
+												m.Mfn1167(t205, t206, t207, p209)
 												mem = m.Mmemory
 												t210 := int32(load32(mem, uint64(uint32(v2))+104))
 												t211 := int32(load32(mem, uint64(uint32(v2))+108))
-												t212 := m.Mfn1150(v2+int32(272), t210, t211)
+												t212 := m.Mfn1168(v2+int32(272), t210, t211)
 												mem = m.Mmemory
 												v4 = t212
 												goto l89
@@ -54865,11 +55938,11 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 											if uint32(v7) < uint32(v4) {
 												p201 = t200
 											}
-											m.Mfn1149(t197, t198, t199, p201)
+											m.Mfn1167(t197, t198, t199, p201)
 											mem = m.Mmemory
 											t202 := int32(load32(mem, uint64(uint32(v2))+88))
 											t203 := int32(load32(mem, uint64(uint32(v2))+92))
-											t204 := m.Mfn1150(v2+int32(272), t202, t203)
+											t204 := m.Mfn1168(v2+int32(272), t202, t203)
 											mem = m.Mmemory
 											v4 = t204
 											goto l89
@@ -54895,11 +55968,11 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 								if uint32(v7) < uint32(v4) {
 									p226 = t225
 								}
-								m.Mfn1149(t222, t223, t224, p226)
+								m.Mfn1167(t222, t223, t224, p226)
 								mem = m.Mmemory
 								t227 := int32(load32(mem, uint64(uint32(v2))+96))
 								t228 := int32(load32(mem, uint64(uint32(v2))+100))
-								t229 := m.Mfn1150(v2+int32(272), t227, t228)
+								t229 := m.Mfn1168(v2+int32(272), t227, t228)
 								mem = m.Mmemory
 								v4 = t229
 							}
@@ -54917,25 +55990,25 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 								t234 := int32(load32(mem, uint64(uint32(v2))+180))
 								store32(mem, uint64(uint32(v2))+124, uint32(t234))
 								mem[uint64(uint32(v2))+120] = byte(i32(255))
-								m.Mfn2325(v2 + int32(200))
+								m.Mfn2354(v2 + int32(200))
 								mem = m.Mmemory
 								goto l19
 							}
 							mem[uint64(uint32(v2))+120] = byte(i32(255))
 							store32(mem, uint64(uint32(v2))+124, uint32(v4))
-							m.Mfn208(v2 + int32(176))
+							m.Mfn209(v2 + int32(176))
 							mem = m.Mmemory
 							goto l19
 						}
 					}
 				l7:
 					if uint32((v7+int32(-48))&int32(255)) < uint32(10) {
-						m.Mfn2519(v2+int32(160), v1, int32(1))
+						m.Mfn2549(v2+int32(160), v1, int32(1))
 						mem = m.Mmemory
 						{
 							t147 := int64(load64(mem, uint64(uint32(v2))+160))
 							if t147 != int64(-1) {
-								m.Mfn2520(v2+int32(120), v2+int32(160))
+								m.Mfn2550(v2+int32(120), v2+int32(160))
 								mem = m.Mmemory
 								goto l19
 							}
@@ -54955,13 +56028,13 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 					if uint32(v5) < uint32(v4) {
 						p30 = t29
 					}
-					m.Mfn1149(t26, t27, t28, p30)
+					m.Mfn1167(t26, t27, t28, p30)
 					mem = m.Mmemory
 					t31 := int32(load32(mem, uint64(uint32(v2))))
 					t32 := int32(load32(mem, uint64(uint32(v2))+4))
-					t33 := m.Mfn1150(v2+int32(176), t31, t32)
+					t33 := m.Mfn1168(v2+int32(176), t31, t32)
 					mem = m.Mmemory
-					t34 := m.Mfn1148(t33, v1)
+					t34 := m.Mfn1166(t33, v1)
 					mem = m.Mmemory
 					v4 = t34
 					mem[uint64(uint32(v0))] = byte(i32(255))
@@ -54982,7 +56055,7 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 					goto l16
 				}
 				t244 := int32(load32(mem, uint64(uint32(v2))+124))
-				t245 := m.Mfn1148(t244, v1)
+				t245 := m.Mfn1166(t244, v1)
 				mem = m.Mmemory
 				v4 = t245
 				mem[uint64(uint32(v0))] = byte(i32(255))
@@ -55006,7 +56079,7 @@ func (m *Module) Mfn2517(v0, v1 int32) {
 l3:
 	m.Mg0 = v2 + int32(336)
 }
-func (m *Module) Mfn2516(v0, v1 int32) {
+func (m *Module) Mfn2546(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(80)
@@ -55019,7 +56092,7 @@ func (m *Module) Mfn2516(v0, v1 int32) {
 	store32(mem, uint64(uint32(v2))+32, uint32(t1))
 	t2 := int64(load64(mem, uint64(uint32(v1))))
 	store64(mem, uint64(uint32(v2))+24, uint64(t2))
-	m.Mfn2517(v0, v2+int32(12))
+	m.Mfn2547(v0, v2+int32(12))
 	mem = m.Mmemory
 	{
 		t3 := int32(mem[uint64(uint32(v0))])
@@ -55072,16 +56145,16 @@ func (m *Module) Mfn2516(v0, v1 int32) {
 		if uint32(v3) < uint32(v1) {
 			p17 = t16
 		}
-		m.Mfn1149(t13, t14, t15, p17)
+		m.Mfn1167(t13, t14, t15, p17)
 		mem = m.Mmemory
 		t18 := int32(load32(mem, uint64(uint32(v2))))
 		t19 := int32(load32(mem, uint64(uint32(v2))+4))
-		t20 := m.Mfn1150(v2+int32(68), t18, t19)
+		t20 := m.Mfn1168(v2+int32(68), t18, t19)
 		mem = m.Mmemory
 		v1 = t20
 		mem[uint64(uint32(v0))] = byte(i32(255))
 		store32(mem, uint64(uint32(v0))+4, uint32(v1))
-		m.Mfn208(v2 + int32(40))
+		m.Mfn209(v2 + int32(40))
 		mem = m.Mmemory
 	}
 l0:
@@ -55090,7 +56163,7 @@ l0:
 	m.Mfn41(t21, t22, int32(1), int32(1))
 	m.Mg0 = v2 + int32(80)
 }
-func (m *Module) Mfn2531(v0, v1 int32) {
+func (m *Module) Mfn2561(v0, v1 int32) {
 	var v2, v3, v4 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(80)
@@ -55185,7 +56258,7 @@ func (m *Module) Mfn2531(v0, v1 int32) {
 l2:
 	m.Mg0 = v2 + int32(80)
 }
-func (m *Module) Mfn2532(v0, v1, v2 int32) {
+func (m *Module) Mfn2562(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7 int32
 	var v8 int64
 	var v9 int32
@@ -55246,7 +56319,7 @@ l2:
 					if v10 != int64(2) {
 						goto l4
 					}
-					t4 := m.Mfn645(v11)
+					t4 := m.Mfn658(v11)
 					mem = m.Mmemory
 					v6 = t4
 					v4 = v12
@@ -55283,7 +56356,7 @@ l2:
 		if t7 != int64(2) {
 			goto l8
 		}
-		m.Mfn307(v1 + int32(8))
+		m.Mfn309(v1 + int32(8))
 		mem = m.Mmemory
 	}
 l8:
@@ -55293,7 +56366,7 @@ l8:
 	store64(mem, uint64(uint32(v0)), uint64(t9))
 	m.Mg0 = v3 + int32(16)
 }
-func (m *Module) Mfn2533(v0, v1, v2 int32) {
+func (m *Module) Mfn2563(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(16)
@@ -55335,7 +56408,7 @@ func (m *Module) Mfn2533(v0, v1, v2 int32) {
 								goto l3
 							}
 							v10 = int32(1)
-							t5 := m.Mfn645(v8)
+							t5 := m.Mfn658(v8)
 							mem = m.Mmemory
 							v11 = t5
 							goto l4
@@ -55369,7 +56442,7 @@ func (m *Module) Mfn2533(v0, v1, v2 int32) {
 			if t8 == 0 {
 				goto l6
 			}
-			m.Mfn307(v1 + int32(4))
+			m.Mfn309(v1 + int32(4))
 			mem = m.Mmemory
 		}
 	l6:
@@ -55381,7 +56454,7 @@ func (m *Module) Mfn2533(v0, v1, v2 int32) {
 		return
 	}
 }
-func (m *Module) Mfn2537(v0 int32) {
+func (m *Module) Mfn2567(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
@@ -55401,11 +56474,11 @@ func (m *Module) Mfn2537(v0 int32) {
 		return
 	}
 l0:
-	m.Mfn154(int32(4), int32(40))
+	m.Mfn155(int32(4), int32(40))
 l1:
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn2538(v0 int32) {
+func (m *Module) Mfn2568(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
@@ -55426,27 +56499,27 @@ func (m *Module) Mfn2538(v0 int32) {
 		return
 	}
 l0:
-	m.Mfn154(int32(8), int32(80))
+	m.Mfn155(int32(8), int32(80))
 l1:
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn2543(v0 int32) {
+func (m *Module) Mfn2573(v0 int32) {
 	t0 := int32(m.Mmemory[uint64(uint32(v0))+61])
 	switch t0 + int32(-3) {
 	case 1:
 		t1 := int32(load32(m.Mmemory, uint64(uint32(v0))+64))
-		m.Mfn740(t1)
-		m.Mfn307(v0 + int32(80))
+		m.Mfn752(t1)
+		m.Mfn309(v0 + int32(80))
 		fallthrough
 	case 0:
 		t2 := int32(load32(m.Mmemory, uint64(uint32(v0))+48))
-		m.Mfn740(t2)
+		m.Mfn752(t2)
 		m.Mmemory[uint64(uint32(v0))+60] = byte(i32(0))
 		fallthrough
 	default:
 	}
 }
-func (m *Module) Mfn2542(v0 int32) {
+func (m *Module) Mfn2572(v0 int32) {
 	{
 		t0 := int32(m.Mmemory[uint64(uint32(v0))+69])
 		switch t0 + int32(-3) {
@@ -55454,17 +56527,17 @@ func (m *Module) Mfn2542(v0 int32) {
 			return
 		case 0:
 			t1 := int32(load32(m.Mmemory, uint64(uint32(v0))+56))
-			m.Mfn740(t1)
+			m.Mfn752(t1)
 			goto l3
 		case 1:
-			m.Mfn2543(v0 + int32(72))
-			m.Mfn750(v0 + int32(160))
+			m.Mfn2573(v0 + int32(72))
+			m.Mfn762(v0 + int32(160))
 		}
 	}
 l3:
 	m.Mmemory[uint64(uint32(v0))+68] = byte(i32(0))
 }
-func (m *Module) Mfn2540(v0 int32) {
+func (m *Module) Mfn2570(v0 int32) {
 	var v1, v2 int32
 	mem := m.Mmemory
 	{
@@ -55472,7 +56545,7 @@ func (m *Module) Mfn2540(v0 int32) {
 		if t0 != int32(3) {
 			return
 		}
-		m.Mfn2542(v0)
+		m.Mfn2572(v0)
 		mem = m.Mmemory
 		t1 := int32(load32(mem, uint64(uint32(v0))+228))
 		t2 := int32(load32(mem, uint64(uint32(v0+int32(232)))))
@@ -55496,7 +56569,7 @@ func (m *Module) Mfn2540(v0 int32) {
 				if t7 != int64(2) {
 					goto l2
 				}
-				m.Mfn307(v1 + int32(8))
+				m.Mfn309(v1 + int32(8))
 				mem = m.Mmemory
 			}
 		l2:
@@ -55515,18 +56588,18 @@ func (m *Module) Mfn2540(v0 int32) {
 		mem[uint64(uint32(v0))+248] = byte(i32(0))
 	}
 }
-func (m *Module) Mfn2539(v0 int32) {
+func (m *Module) Mfn2569(v0 int32) {
 	{
 		t0 := int32(m.Mmemory[uint64(uint32(v0))+280])
 		if t0 != int32(3) {
 			goto l0
 		}
-		m.Mfn2540(v0 + int32(16))
+		m.Mfn2570(v0 + int32(16))
 	}
 l0:
 	m.Mfn10(v0, int32(288), int32(8))
 }
-func (m *Module) Mfn2541(v0 int32) {
+func (m *Module) Mfn2571(v0 int32) {
 	var v1, v2, v3 int32
 	mem := m.Mmemory
 	{
@@ -55550,7 +56623,7 @@ func (m *Module) Mfn2541(v0 int32) {
 				if t3 != int64(2) {
 					goto l2
 				}
-				m.Mfn307(v0 + int32(8))
+				m.Mfn309(v0 + int32(8))
 				mem = m.Mmemory
 			}
 		l2:
@@ -55564,7 +56637,7 @@ func (m *Module) Mfn2541(v0 int32) {
 		m.Mfn41(v1, v2, int32(8), int32(16))
 	}
 }
-func (m *Module) Mfn2545(v0 int32) {
+func (m *Module) Mfn2575(v0 int32) {
 	var v1, v2 int32
 	{
 		t0 := int32(m.Mmemory[uint64(uint32(v0))+40])
@@ -55582,8 +56655,8 @@ func (m *Module) Mfn2545(v0 int32) {
 		l2:
 			{
 				t3 := int32(load32(m.Mmemory, uint64(uint32(v1))))
-				m.Mfn2539(t3)
-				m.Mfn2541(v1 + int32(4))
+				m.Mfn2569(t3)
+				m.Mfn2571(v1 + int32(4))
 				v1 = v1 + int32(16)
 				v2 = v2 + int32(-1)
 				if v2 != 0 {
@@ -55598,14 +56671,14 @@ func (m *Module) Mfn2545(v0 int32) {
 		m.Mfn41(t5, v1, int32(4), int32(16))
 	}
 }
-func (m *Module) Mfn2544(v0 int32) {
+func (m *Module) Mfn2574(v0 int32) {
 	{
 		t0 := int32(m.Mmemory[uint64(uint32(v0))+36])
 		switch t0 + int32(-3) {
 		default:
 			goto l2
 		case 0:
-			m.Mfn2540(v0 + int32(40))
+			m.Mfn2570(v0 + int32(40))
 			goto l2
 		case 1:
 			{
@@ -55613,46 +56686,46 @@ func (m *Module) Mfn2544(v0 int32) {
 				if t1 != int32(3) {
 					goto l3
 				}
-				m.Mfn2545(v0 + int32(88))
+				m.Mfn2575(v0 + int32(88))
 			}
 		l3:
-			m.Mfn307(v0 + int32(40))
+			m.Mfn309(v0 + int32(40))
 		}
 	}
 l2:
 	m.Mfn10(v0, int32(296), int32(8))
 }
-func (m *Module) Mfn2549(v0 int32) {
+func (m *Module) Mfn2579(v0 int32) {
 	mem := m.Mmemory
 	{
 		t0 := int32(mem[uint64(uint32(v0))+180])
 		if t0 != int32(3) {
 			return
 		}
-		m.Mfn1880(v0)
+		m.Mfn1907(v0)
 		mem = m.Mmemory
 		t1 := int32(load32(mem, uint64(uint32(v0))+168))
 		t2 := int32(load32(mem, uint64(uint32(v0+int32(172)))))
 		m.Mfn41(t1, t2, int32(1), int32(1))
 	}
 }
-func (m *Module) Mfn2553(v0 int32) {
+func (m *Module) Mfn2583(v0 int32) {
 	{
 		t0 := int32(m.Mmemory[uint64(uint32(v0))+39])
 		switch t0 + int32(-3) {
 		case 0:
-			m.Mfn1882(v0 + int32(48))
+			m.Mfn1909(v0 + int32(48))
 			fallthrough
 		default:
 			return
 		case 1:
-			m.Mfn1881(v0 + int32(52))
+			m.Mfn1908(v0 + int32(52))
 			goto l5
 		case 2:
-			m.Mfn1881(v0 + int32(44))
+			m.Mfn1908(v0 + int32(44))
 			goto l5
 		case 3:
-			m.Mfn1881(v0 + int32(76))
+			m.Mfn1908(v0 + int32(76))
 			t1 := int32(load32(m.Mmemory, uint64(uint32(v0))+60))
 			t2 := int32(load32(m.Mmemory, uint64(uint32(v0+int32(64)))))
 			m.Mfn41(t1, t2, int32(8), int32(16))
@@ -55667,7 +56740,7 @@ l5:
 		if t5 == 0 {
 			goto l6
 		}
-		m.Mfn661(v0 + int32(16))
+		m.Mfn673(v0 + int32(16))
 	}
 l6:
 	m.Mmemory[uint64(uint32(v0))+37] = byte(i32(0))
@@ -55676,23 +56749,23 @@ l6:
 		if t6 == 0 {
 			goto l7
 		}
-		m.Mfn661(v0 + int32(44))
+		m.Mfn673(v0 + int32(44))
 	}
 l7:
 	m.Mmemory[uint64(uint32(v0))+38] = byte(i32(0))
 }
-func (m *Module) Mfn2554(v0 int32) {
+func (m *Module) Mfn2584(v0 int32) {
 	{
 		t0 := int32(m.Mmemory[uint64(uint32(v0))+87])
 		switch t0 + int32(-3) {
 		default:
 			return
 		case 0:
-			m.Mfn1881(v0 + int32(96))
+			m.Mfn1908(v0 + int32(96))
 			goto l3
 		case 1:
-			m.Mfn1881(v0 + int32(88))
-			m.Mfn663(v0)
+			m.Mfn1908(v0 + int32(88))
+			m.Mfn675(v0)
 		}
 	}
 l3:
@@ -55701,12 +56774,12 @@ l3:
 		if t1 == 0 {
 			goto l4
 		}
-		m.Mfn661(v0 + int32(88))
+		m.Mfn673(v0 + int32(88))
 	}
 l4:
 	m.Mmemory[uint64(uint32(v0))+86] = byte(i32(0))
 }
-func (m *Module) Mfn2550(v0 int32) {
+func (m *Module) Mfn2580(v0 int32) {
 	mem := m.Mmemory
 	{
 		{
@@ -55720,15 +56793,15 @@ func (m *Module) Mfn2550(v0 int32) {
 					if t1 != int32(3) {
 						goto l4
 					}
-					m.Mfn1881(v0 + int32(136))
+					m.Mfn1908(v0 + int32(136))
 					mem = m.Mmemory
 					goto l4
 				case 0:
-					m.Mfn2553(v0 + int32(120))
+					m.Mfn2583(v0 + int32(120))
 					mem = m.Mmemory
 					goto l5
 				case 2:
-					m.Mfn2554(v0 + int32(128))
+					m.Mfn2584(v0 + int32(128))
 					mem = m.Mmemory
 				}
 			}
@@ -55741,7 +56814,7 @@ func (m *Module) Mfn2550(v0 int32) {
 			t5 := int32(load32(mem, uint64(uint32(v0+int32(92)))))
 			m.Mfn41(t4, t5, int32(8), int32(8))
 			mem = m.Mmemory
-			m.Mfn1895(v0)
+			m.Mfn1922(v0)
 			mem = m.Mmemory
 			t6 := int32(load32(mem, uint64(uint32(v0))+76))
 			t7 := int32(load32(mem, uint64(uint32(v0+int32(80)))))
@@ -55754,21 +56827,21 @@ func (m *Module) Mfn2550(v0 int32) {
 		m.Mfn41(t8, t9, int32(2), int32(2))
 	}
 }
-func (m *Module) Mfn2551(v0 int32) {
+func (m *Module) Mfn2581(v0 int32) {
 	mem := m.Mmemory
 	{
 		t0 := int32(mem[uint64(uint32(v0))+172])
 		if t0 != int32(3) {
 			return
 		}
-		m.Mfn1879(v0 + int32(8))
+		m.Mfn1906(v0 + int32(8))
 		mem = m.Mmemory
 		t1 := int32(load32(mem, uint64(uint32(v0))+160))
 		t2 := int32(load32(mem, uint64(uint32(v0+int32(164)))))
 		m.Mfn41(t1, t2, int32(1), int32(1))
 	}
 }
-func (m *Module) Mfn2555(v0 int32) {
+func (m *Module) Mfn2585(v0 int32) {
 	var v1, v2, v3 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -55793,7 +56866,7 @@ l2:
 			if t6 == int32(-2) {
 				goto l1
 			}
-			m.Mfn661(v2)
+			m.Mfn673(v2)
 			mem = m.Mmemory
 		}
 	l1:
@@ -55808,23 +56881,23 @@ l0:
 	t8 := int32(load32(mem, uint64(uint32(v0))))
 	m.Mfn41(t7, t8, int32(4), int32(20))
 }
-func (m *Module) Mfn2552(v0 int32) {
+func (m *Module) Mfn2582(v0 int32) {
 	t0 := int32(m.Mmemory[uint64(uint32(v0))+89])
 	if t0 != int32(3) {
 		return
 	}
-	m.Mfn1881(v0 + int32(16))
+	m.Mfn1908(v0 + int32(16))
 	t1 := int32(load32(m.Mmemory, uint64(uint32(v0))+72))
 	t2 := int32(load32(m.Mmemory, uint64(uint32(v0+int32(76)))))
 	m.Mfn41(t1, t2, int32(1), int32(1))
-	m.Mfn2555(v0)
+	m.Mfn2585(v0)
 	t3 := int32(load32(m.Mmemory, uint64(uint32(v0))+32))
 	if t3 != int32(2) {
 		return
 	}
-	m.Mfn307(v0 + int32(36))
+	m.Mfn309(v0 + int32(36))
 }
-func (m *Module) Mfn2548(v0 int32) {
+func (m *Module) Mfn2578(v0 int32) {
 	{
 		{
 			{
@@ -55835,17 +56908,17 @@ func (m *Module) Mfn2548(v0 int32) {
 				default:
 					return
 				case 0:
-					m.Mfn2549(v0 + int32(160))
+					m.Mfn2579(v0 + int32(160))
 					goto l8
 				case 1:
 					t1 := int32(m.Mmemory[uint64(uint32(v0))+440])
 					if t1 != int32(3) {
 						goto l9
 					}
-					m.Mfn2550(v0 + int32(192))
+					m.Mfn2580(v0 + int32(192))
 					goto l9
 				case 3:
-					m.Mfn2551(v0 + int32(160))
+					m.Mfn2581(v0 + int32(160))
 					goto l9
 				case 5:
 					t2 := int32(m.Mmemory[uint64(uint32(v0))+352])
@@ -55856,13 +56929,13 @@ func (m *Module) Mfn2548(v0 int32) {
 					if t3 != int32(3) {
 						goto l10
 					}
-					m.Mfn1880(v0 + int32(168))
+					m.Mfn1907(v0 + int32(168))
 					goto l10
 				case 6:
-					m.Mfn1875(v0 + int32(160))
+					m.Mfn1902(v0 + int32(160))
 					goto l8
 				case 2:
-					m.Mfn1875(v0 + int32(160))
+					m.Mfn1902(v0 + int32(160))
 				}
 			}
 		l9:
@@ -55872,7 +56945,7 @@ func (m *Module) Mfn2548(v0 int32) {
 			goto l8
 		}
 	l4:
-		m.Mfn2552(v0 + int32(160))
+		m.Mfn2582(v0 + int32(160))
 	l10:
 		t6 := int32(load32(m.Mmemory, uint64(uint32(v0))+144))
 		t7 := int32(load32(m.Mmemory, uint64(uint32(v0+int32(148)))))
@@ -55883,9 +56956,9 @@ l8:
 	if t8 == int32(-1) {
 		return
 	}
-	m.Mfn1895(v0)
+	m.Mfn1922(v0)
 }
-func (m *Module) Mfn2547(v0 int32) {
+func (m *Module) Mfn2577(v0 int32) {
 	mem := m.Mmemory
 	{
 		{
@@ -55908,43 +56981,43 @@ func (m *Module) Mfn2547(v0 int32) {
 				if t3 != int32(3) {
 					goto l0
 				}
-				m.Mfn1874(v0 + int32(72))
+				m.Mfn1901(v0 + int32(72))
 				mem = m.Mmemory
 				goto l0
 			case 4:
-				m.Mfn2548(v0 + int32(56))
+				m.Mfn2578(v0 + int32(56))
 				mem = m.Mmemory
 				t4 := int32(load32(mem, uint64(uint32(v0))+48))
-				m.Mfn1000(t4, int32(1))
+				m.Mfn1011(t4, int32(1))
 				mem = m.Mmemory
 			}
 		}
 	l0:
 		t5 := int32(load32(mem, uint64(uint32(v0))+4))
 		t6 := int32(load32(mem, uint64(uint32(v0+int32(8)))))
-		m.Mfn2437(t5, t6)
+		m.Mfn2467(t5, t6)
 	}
 l1:
 	m.Mfn10(v0, int32(504), int32(8))
 }
-func (m *Module) Mfn2546(v0 int32) {
+func (m *Module) Mfn2576(v0 int32) {
 	t0 := int32(load32(m.Mmemory, uint64(uint32(v0))))
-	m.Mfn2547(t0)
+	m.Mfn2577(t0)
 	{
 		t1 := int64(load64(m.Mmemory, uint64(uint32(v0))+8))
 		if t1 != int64(-1) {
 			return
 		}
-		m.Mfn307(v0 + int32(16))
+		m.Mfn309(v0 + int32(16))
 	}
 }
-func (m *Module) Mfn2560(v0 int32) {
+func (m *Module) Mfn2590(v0 int32) {
 	mem := m.Mmemory
 	{
 		t0 := int32(mem[uint64(uint32(v0))+16])
 		switch t0 + int32(-3) {
 		case 0:
-			m.Mfn889(v0 + int32(24))
+			m.Mfn900(v0 + int32(24))
 			mem = m.Mmemory
 			fallthrough
 		default:
@@ -55956,11 +57029,11 @@ func (m *Module) Mfn2560(v0 int32) {
 			mem = m.Mmemory
 			t3 := int32(load32(mem, uint64(uint32(v0))+36))
 			t4 := int32(load32(mem, uint64(uint32(v0+int32(40)))))
-			m.Mfn748(t3, t4)
+			m.Mfn760(t3, t4)
 		}
 	}
 }
-func (m *Module) Mfn2562(v0 int32) {
+func (m *Module) Mfn2592(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
@@ -55985,15 +57058,15 @@ func (m *Module) Mfn2562(v0 int32) {
 			m.Mfn41(t4, t5, int32(1), int32(1))
 			return
 		case 4:
-			m.Mfn1144(v0 + int32(64))
+			m.Mfn1162(v0 + int32(64))
 			if v1 == int32(-1) {
 				return
 			}
-			m.Mfn669(v0)
+			m.Mfn681(v0)
 		}
 	}
 }
-func (m *Module) Mfn2563(v0 int32) {
+func (m *Module) Mfn2593(v0 int32) {
 	var v1, v2, v3, v4, v5 int32
 	t0 := int32(load32(m.Mmemory, uint64(uint32(v0))+24))
 	t1 := int32(load32(m.Mmemory, uint64(uint32(v0))+28))
@@ -56044,7 +57117,7 @@ func (m *Module) Mfn2563(v0 int32) {
 			v5 = v5 - v0
 			v0 = v3 + v0*int32(56)
 		l3:
-			m.Mfn1144(v0)
+			m.Mfn1162(v0)
 			v0 = v0 + int32(56)
 			v5 = v5 + int32(-1)
 			if v5 != 0 {
@@ -56063,7 +57136,7 @@ func (m *Module) Mfn2563(v0 int32) {
 		v5 = p17
 		v0 = v3
 	l4:
-		m.Mfn1144(v0)
+		m.Mfn1162(v0)
 		v0 = v0 + int32(56)
 		v5 = v5 + int32(-1)
 		if v5 != 0 {
@@ -56073,13 +57146,13 @@ func (m *Module) Mfn2563(v0 int32) {
 l1:
 	m.Mfn41(v1, v3, int32(8), int32(56))
 }
-func (m *Module) Mfn2561(v0 int32) {
+func (m *Module) Mfn2591(v0 int32) {
 	mem := m.Mmemory
 	{
 		t0 := int32(mem[uint64(uint32(v0))+24])
 		switch t0 + int32(-3) {
 		case 0:
-			m.Mfn889(v0 + int32(32))
+			m.Mfn900(v0 + int32(32))
 			mem = m.Mmemory
 			fallthrough
 		default:
@@ -56094,55 +57167,55 @@ func (m *Module) Mfn2561(v0 int32) {
 				if t3 == int32(-2) {
 					goto l3
 				}
-				m.Mfn2562(v0 + int32(168))
+				m.Mfn2592(v0 + int32(168))
 				mem = m.Mmemory
 			}
 		l3:
-			m.Mfn2563(v0 + int32(56))
+			m.Mfn2593(v0 + int32(56))
 			mem = m.Mmemory
 			t4 := int32(load32(mem, uint64(uint32(v0))+44))
 			t5 := int32(load32(mem, uint64(uint32(v0+int32(48)))))
-			m.Mfn748(t4, t5)
+			m.Mfn760(t4, t5)
 		}
 	}
 }
-func (m *Module) Mfn2559(v0 int32) {
+func (m *Module) Mfn2589(v0 int32) {
 	t0 := int32(m.Mmemory[uint64(uint32(v0))+40])
 	switch t0 + int32(-3) {
 	case 0:
-		m.Mfn2560(v0 + int32(48))
+		m.Mfn2590(v0 + int32(48))
 		fallthrough
 	default:
 		return
 	case 1:
-		m.Mfn2561(v0 + int32(64))
+		m.Mfn2591(v0 + int32(64))
 	}
 }
-func (m *Module) Mfn2558(v0 int32) {
+func (m *Module) Mfn2588(v0 int32) {
 	var v1 int32
 	v1 = int32(8)
 	{
 		t0 := int32(m.Mmemory[uint64(uint32(v0))+740])
 		switch t0 {
 		case 3:
-			m.Mfn713(v0 + int32(352))
+			m.Mfn725(v0 + int32(352))
 			v1 = int32(384)
 			fallthrough
 		case 0:
-			m.Mfn2559(v0 + v1)
+			m.Mfn2589(v0 + v1)
 			fallthrough
 		default:
 		}
 	}
 }
-func (m *Module) Mfn2557(v0 int32) {
+func (m *Module) Mfn2587(v0 int32) {
 	mem := m.Mmemory
 	{
 		t0 := int32(mem[uint64(uint32(v0))+772])
 		if t0 != int32(3) {
 			goto l0
 		}
-		m.Mfn2558(v0 + int32(8))
+		m.Mfn2588(v0 + int32(8))
 		mem = m.Mmemory
 		t1 := int32(load32(mem, uint64(uint32(v0))+760))
 		t2 := int32(load32(mem, uint64(uint32(v0+int32(764)))))
@@ -56151,18 +57224,18 @@ func (m *Module) Mfn2557(v0 int32) {
 l0:
 	m.Mfn10(v0, int32(776), int32(8))
 }
-func (m *Module) Mfn2556(v0 int32) {
+func (m *Module) Mfn2586(v0 int32) {
 	t0 := int32(load32(m.Mmemory, uint64(uint32(v0))))
-	m.Mfn2557(t0)
+	m.Mfn2587(t0)
 	{
 		t1 := int32(load32(m.Mmemory, uint64(uint32(v0))+4))
 		if t1 == int32(-1) {
 			return
 		}
-		m.Mfn364(v0 + int32(4))
+		m.Mfn376(v0 + int32(4))
 	}
 }
-func (m *Module) Mfn2565(v0 int32) {
+func (m *Module) Mfn2595(v0 int32) {
 	mem := m.Mmemory
 	{
 		t0 := int32(mem[uint64(uint32(v0))+132])
@@ -56178,23 +57251,23 @@ func (m *Module) Mfn2565(v0 int32) {
 			goto l0
 		}
 		t3 := int32(load32(mem, uint64(uint32(v0))+80))
-		m.Mfn740(t3)
+		m.Mfn752(t3)
 	}
 l0:
 	m.Mfn10(v0, int32(136), int32(8))
 }
-func (m *Module) Mfn2568(v0 int32) {
+func (m *Module) Mfn2598(v0 int32) {
 	t0 := int32(load32(m.Mmemory, uint64(uint32(v0))))
-	m.Mfn2565(t0)
+	m.Mfn2595(t0)
 	{
 		t1 := int32(m.Mmemory[uint64(uint32(v0))+4])
 		if t1 != int32(1) {
 			return
 		}
-		m.Mfn307(v0 + int32(8))
+		m.Mfn309(v0 + int32(8))
 	}
 }
-func (m *Module) Mfn2566(v0 int32) {
+func (m *Module) Mfn2596(v0 int32) {
 	var v1, v2 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -56209,14 +57282,14 @@ func (m *Module) Mfn2566(v0 int32) {
 		return
 	}
 l1:
-	m.Mfn2568(v2)
+	m.Mfn2598(v2)
 	v2 = v2 + int32(12)
 	v0 = v0 + int32(-1)
 	if v0 != 0 {
 		goto l1
 	}
 }
-func (m *Module) Mfn2567(v0 int32) {
+func (m *Module) Mfn2597(v0 int32) {
 	var v1, v2, v3 int32
 	t0 := int32(load32(m.Mmemory, uint64(uint32(v0))+12))
 	v1 = t0
@@ -56229,7 +57302,7 @@ func (m *Module) Mfn2567(v0 int32) {
 		goto l0
 	}
 l1:
-	m.Mfn2568(v2)
+	m.Mfn2598(v2)
 	v2 = v2 + int32(12)
 	v3 = v3 + int32(-1)
 	if v3 != 0 {
@@ -56240,7 +57313,7 @@ l0:
 	t5 := int32(load32(m.Mmemory, uint64(uint32(v0))))
 	m.Mfn41(t4, t5, int32(4), int32(12))
 }
-func (m *Module) Mfn2564(v0, v1 int32) {
+func (m *Module) Mfn2594(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7 int32
 	var v8 int64
 	mem := m.Mmemory
@@ -56267,7 +57340,7 @@ func (m *Module) Mfn2564(v0, v1 int32) {
 			t6 := int64(load64(mem, uint64(uint32(v5+int32(4)))))
 			v8 = t6
 			t7 := int32(load32(mem, uint64(uint32(v5))))
-			m.Mfn2565(t7)
+			m.Mfn2595(t7)
 			mem = m.Mmemory
 			if v8&int64(255) == int64(2) {
 				goto l1
@@ -56282,7 +57355,7 @@ func (m *Module) Mfn2564(v0, v1 int32) {
 		}
 	}
 l0:
-	m.Mfn2566(v1)
+	m.Mfn2596(v1)
 	mem = m.Mmemory
 	v5 = v3
 	if v2&int32(4) == 0 {
@@ -56290,13 +57363,13 @@ l0:
 	}
 	v7 = v2 & int32(-8)
 	if v7 != 0 {
-		t8 := m.Mfn477(v3, v2, int32(4), v7)
+		t8 := m.Mfn490(v3, v2, int32(4), v7)
 		mem = m.Mmemory
 		v5 = t8
 		if v5 != 0 {
 			goto l3
 		}
-		m.Mfn154(int32(4), v7)
+		m.Mfn155(int32(4), v7)
 		mem = m.Mmemory
 		panic("wasm2go: unreachable")
 	}
@@ -56308,9 +57381,9 @@ l3:
 	store32(mem, uint64(uint32(v0))+4, uint32(v5))
 	store32(mem, uint64(uint32(v0)), uint32(int32(uint32(v2)>>3)))
 	store32(mem, uint64(uint32(v0))+8, uint32(int32(uint32(v4-v3)>>3)))
-	m.Mfn2567(v1)
+	m.Mfn2597(v1)
 }
-func (m *Module) Mfn2569(v0 int32) {
+func (m *Module) Mfn2599(v0 int32) {
 	var v1, v2 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -56325,14 +57398,14 @@ func (m *Module) Mfn2569(v0 int32) {
 		return
 	}
 l1:
-	m.Mfn112(v2)
+	m.Mfn113(v2)
 	v2 = v2 + int32(20)
 	v0 = v0 + int32(-1)
 	if v0 != 0 {
 		goto l1
 	}
 }
-func (m *Module) Mfn2570(v0 int32) {
+func (m *Module) Mfn2600(v0 int32) {
 	var v1, v2, v3 int32
 	t0 := int32(load32(m.Mmemory, uint64(uint32(v0))+12))
 	v1 = t0
@@ -56345,7 +57418,7 @@ func (m *Module) Mfn2570(v0 int32) {
 		goto l0
 	}
 l1:
-	m.Mfn112(v2)
+	m.Mfn113(v2)
 	v2 = v2 + int32(20)
 	v3 = v3 + int32(-1)
 	if v3 != 0 {
@@ -56356,7 +57429,7 @@ l0:
 	t5 := int32(load32(m.Mmemory, uint64(uint32(v0))))
 	m.Mfn41(t4, t5, int32(4), int32(20))
 }
-func (m *Module) Mfn2571(v0, v1 int32) {
+func (m *Module) Mfn2601(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	var v6, v7 int64
 	var v8 int32
@@ -56402,7 +57475,7 @@ l1:
 		goto l3
 	}
 l4:
-	m.Mfn208(v3)
+	m.Mfn209(v3)
 	mem = m.Mmemory
 	v3 = v3 + int32(24)
 	v1 = v1 + int32(-1)
@@ -56416,7 +57489,7 @@ l3:
 	store32(mem, uint64(uint32(v0))+8, uint32(t9))
 	m.Mfn42(int32(0), int32(8), int32(8), int32(24))
 }
-func (m *Module) Mfn2574(v0, v1 int32) {
+func (m *Module) Mfn2604(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(256)
@@ -56426,7 +57499,7 @@ func (m *Module) Mfn2574(v0, v1 int32) {
 	store32(mem, uint64(uint32(v2)), uint32(0))
 	memory_copy(mem, uint32(v2+int32(4)), uint32(v1), uint32(68))
 	store32(mem, uint64(uint32(v2))+72, uint32(v2))
-	m.Mfn2388(v2+int32(88), v2+int32(4))
+	m.Mfn2418(v2+int32(88), v2+int32(4))
 	mem = m.Mmemory
 	{
 		{
@@ -56455,7 +57528,7 @@ func (m *Module) Mfn2574(v0, v1 int32) {
 		v3 = int32(1)
 	l5:
 		{
-			m.Mfn2388(v2+int32(208), v2+int32(136))
+			m.Mfn2418(v2+int32(208), v2+int32(136))
 			mem = m.Mmemory
 			t3 := int64(load64(mem, uint64(uint32(v2))+208))
 			if t3 == int64(-1) {
@@ -56466,7 +57539,7 @@ func (m *Module) Mfn2574(v0, v1 int32) {
 				if v3 != t4 {
 					goto l4
 				}
-				m.Mfn161(v2+int32(76), v3, int32(1), int32(8), int32(48))
+				m.Mfn162(v2+int32(76), v3, int32(1), int32(8), int32(48))
 				mem = m.Mmemory
 				t5 := int32(load32(mem, uint64(uint32(v2))+80))
 				v4 = t5
@@ -56503,7 +57576,7 @@ l6:
 l7:
 	m.Mg0 = v2 + int32(256)
 }
-func (m *Module) Mfn2575(v0, v1 int32) {
+func (m *Module) Mfn2605(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(208)
@@ -56513,7 +57586,7 @@ func (m *Module) Mfn2575(v0, v1 int32) {
 	store32(mem, uint64(uint32(v2)), uint32(0))
 	memory_copy(mem, uint32(v2+int32(4)), uint32(v1), uint32(44))
 	store32(mem, uint64(uint32(v2))+48, uint32(v2))
-	m.Mfn2393(v2+int32(64), v2+int32(4))
+	m.Mfn2423(v2+int32(64), v2+int32(4))
 	mem = m.Mmemory
 	{
 		t1 := int64(load64(mem, uint64(uint32(v2))+64))
@@ -56536,11 +57609,11 @@ func (m *Module) Mfn2575(v0, v1 int32) {
 		v3 = int32(1)
 	l4:
 		{
-			m.Mfn2393(v2+int32(160), v2+int32(112))
+			m.Mfn2423(v2+int32(160), v2+int32(112))
 			mem = m.Mmemory
 			t3 := int64(load64(mem, uint64(uint32(v2))+160))
 			if t3 == int64(-1) {
-				m.Mfn2395(v2 + int32(120))
+				m.Mfn2425(v2 + int32(120))
 				mem = m.Mmemory
 				t7 := int32(load32(mem, uint64(uint32(v2))+52))
 				v1 = t7
@@ -56551,7 +57624,7 @@ func (m *Module) Mfn2575(v0, v1 int32) {
 				if v3 != t4 {
 					goto l3
 				}
-				m.Mfn161(v2+int32(52), v3, int32(1), int32(8), int32(48))
+				m.Mfn162(v2+int32(52), v3, int32(1), int32(8), int32(48))
 				mem = m.Mmemory
 				t5 := int32(load32(mem, uint64(uint32(v2))+56))
 				v4 = t5
@@ -56567,7 +57640,7 @@ func (m *Module) Mfn2575(v0, v1 int32) {
 	}
 l0:
 	v4 = int32(8)
-	m.Mfn2395(v2 + int32(4) + int32(8))
+	m.Mfn2425(v2 + int32(4) + int32(8))
 	mem = m.Mmemory
 	v1 = int32(0)
 l5:
@@ -56590,7 +57663,7 @@ l6:
 l7:
 	m.Mg0 = v2 + int32(208)
 }
-func (m *Module) Mfn2576(v0, v1 int32) {
+func (m *Module) Mfn2606(v0, v1 int32) {
 	var v2, v3, v4 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(368)
@@ -56602,7 +57675,7 @@ func (m *Module) Mfn2576(v0, v1 int32) {
 	t2 := int64(load64(mem, uint64(uint32(v1))))
 	store64(mem, uint64(uint32(v2))+8, uint64(t2))
 	store32(mem, uint64(uint32(v2))+24, uint32(v2+int32(4)))
-	m.Mfn2333(v2+int32(40), v2+int32(8))
+	m.Mfn2362(v2+int32(40), v2+int32(8))
 	mem = m.Mmemory
 	{
 		t3 := int64(load64(mem, uint64(uint32(v2))+40))
@@ -56630,7 +57703,7 @@ func (m *Module) Mfn2576(v0, v1 int32) {
 		v1 = int32(1)
 	l4:
 		{
-			m.Mfn2333(v2+int32(216), v2+int32(192))
+			m.Mfn2362(v2+int32(216), v2+int32(192))
 			mem = m.Mmemory
 			t8 := int64(load64(mem, uint64(uint32(v2))+216))
 			if t8 == int64(-1) {
@@ -56641,7 +57714,7 @@ func (m *Module) Mfn2576(v0, v1 int32) {
 				if v1 != t9 {
 					goto l3
 				}
-				m.Mfn161(v2+int32(28), v1, int32(1), int32(8), int32(152))
+				m.Mfn162(v2+int32(28), v1, int32(1), int32(8), int32(152))
 				mem = m.Mmemory
 				t10 := int32(load32(mem, uint64(uint32(v2))+32))
 				v3 = t10
@@ -56668,7 +57741,7 @@ l2:
 			}
 			store32(mem, uint64(uint32(v0)), uint32(i32(-1)))
 			store32(mem, uint64(uint32(v0))+4, uint32(v1))
-			m.Mfn691(v2 + int32(28))
+			m.Mfn703(v2 + int32(28))
 			mem = m.Mmemory
 			goto l6
 		}
@@ -56681,7 +57754,7 @@ l2:
 l6:
 	m.Mg0 = v2 + int32(368)
 }
-func (m *Module) Mfn2577(v0, v1 int32) {
+func (m *Module) Mfn2607(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(96)
@@ -56696,7 +57769,7 @@ func (m *Module) Mfn2577(v0, v1 int32) {
 	t3 := int64(load64(mem, uint64(uint32(v1))))
 	store64(mem, uint64(uint32(v2))+32, uint64(t3))
 	store32(mem, uint64(uint32(v2))+52, uint32(v2+int32(31)))
-	m.Mfn1944(v2+int32(16), v2+int32(32), v2+int32(31))
+	m.Mfn1972(v2+int32(16), v2+int32(32), v2+int32(31))
 	mem = m.Mmemory
 	v4 = int32(4)
 	{
@@ -56737,7 +57810,7 @@ func (m *Module) Mfn2577(v0, v1 int32) {
 	l5:
 		{
 			t10 := int32(load32(mem, uint64(uint32(v2))+92))
-			m.Mfn1944(v2+int32(8), v2+int32(72), t10)
+			m.Mfn1972(v2+int32(8), v2+int32(72), t10)
 			mem = m.Mmemory
 			t11 := int32(load32(mem, uint64(uint32(v2))+8))
 			if t11 != int32(1) {
@@ -56753,7 +57826,7 @@ func (m *Module) Mfn2577(v0, v1 int32) {
 				if v3 != t13 {
 					goto l4
 				}
-				m.Mfn161(v2+int32(60), v3, int32(1), int32(4), int32(4))
+				m.Mfn162(v2+int32(60), v3, int32(1), int32(4), int32(4))
 				mem = m.Mmemory
 				t14 := int32(load32(mem, uint64(uint32(v2))+64))
 				v4 = t14
@@ -56777,7 +57850,7 @@ l1:
 			goto l6
 		}
 		store32(mem, uint64(uint32(v0)), uint32(i32(-1)))
-		m.Mfn700(v4, v3)
+		m.Mfn712(v4, v3)
 		mem = m.Mmemory
 		m.Mfn41(v1, v4, int32(4), int32(4))
 		mem = m.Mmemory
@@ -56790,7 +57863,7 @@ l6:
 l7:
 	m.Mg0 = v2 + int32(96)
 }
-func (m *Module) Mfn2578(v0, v1 int32) {
+func (m *Module) Mfn2608(v0, v1 int32) {
 	var v2 int32
 	var v3, v4 int64
 	var v5, v6, v7, v8, v9 int32
@@ -56869,7 +57942,7 @@ l8:
 		if t10 != int64(2) {
 			goto l7
 		}
-		m.Mfn307(v1 + int32(8))
+		m.Mfn309(v1 + int32(8))
 		mem = m.Mmemory
 	}
 l7:
@@ -56880,7 +57953,7 @@ l7:
 	}
 l6:
 	v1 = v9 << 1
-	m.Mfn2434(v2 + int32(8))
+	m.Mfn2464(v2 + int32(8))
 	mem = m.Mmemory
 	{
 		t11 := int32(mem[uint64(uint32(v2))+7])
@@ -56918,7 +57991,7 @@ l11:
 l13:
 	m.Mg0 = v2 + int32(32)
 }
-func (m *Module) Mfn2579(v0, v1 int32) {
+func (m *Module) Mfn2609(v0, v1 int32) {
 	var v2 int32
 	var v3, v4 int64
 	var v5, v6, v7, v8, v9 int32
@@ -56988,7 +58061,7 @@ l6:
 		if t11 != int64(-1) {
 			goto l5
 		}
-		m.Mfn307(v1 + int32(8))
+		m.Mfn309(v1 + int32(8))
 		mem = m.Mmemory
 	}
 l5:
@@ -56999,7 +58072,7 @@ l5:
 	}
 l4:
 	v1 = int32(v3)
-	m.Mfn2502(v2 + int32(8))
+	m.Mfn2532(v2 + int32(8))
 	mem = m.Mmemory
 	{
 		t12 := int32(load32(mem, uint64(uint32(v2))+4))
@@ -57020,7 +58093,7 @@ l7:
 l8:
 	m.Mg0 = v2 + int32(64)
 }
-func (m *Module) Mfn2582(v0, v1, v2, v3, v4, v5 int32) {
+func (m *Module) Mfn2612(v0, v1, v2, v3, v4, v5 int32) {
 	var v6, v7, v8, v9, v10, v11, v12, v13, v14, v15, v16, v17, v18 int32
 	t0 := m.Mg0
 	v6 = t0 - int32(48)
@@ -57034,7 +58107,7 @@ func (m *Module) Mfn2582(v0, v1, v2, v3, v4, v5 int32) {
 				if v4 != 0 {
 					goto l2
 				}
-				m.Mfn2581(v0, v1, v2, v3, int32(1))
+				m.Mfn2611(v0, v1, v2, v3, int32(1))
 				mem = m.Mmemory
 				goto l3
 			l2:
@@ -57047,7 +58120,7 @@ func (m *Module) Mfn2582(v0, v1, v2, v3, v4, v5 int32) {
 						if uint32(v1) < uint32(64) {
 							goto l4
 						}
-						t2 := m.Mfn2329(v0, v10, v7, v9)
+						t2 := m.Mfn2358(v0, v10, v7, v9)
 						mem = m.Mmemory
 						v11 = t2
 						goto l5
@@ -57068,7 +58141,7 @@ func (m *Module) Mfn2582(v0, v1, v2, v3, v4, v5 int32) {
 					if uint32(v9) < uint32(v14) {
 						p10 = t9
 					}
-					t11 := m.Mfn3893(t5, t7, p10)
+					t11 := m.Mfn3925(t5, t7, p10)
 					mem = m.Mmemory
 					v15 = t11
 					v11 = v0
@@ -57083,7 +58156,7 @@ func (m *Module) Mfn2582(v0, v1, v2, v3, v4, v5 int32) {
 					if uint32(v9) < uint32(v17) {
 						p17 = t16
 					}
-					t18 := m.Mfn3893(t13, t15, p17)
+					t18 := m.Mfn3925(t13, t15, p17)
 					mem = m.Mmemory
 					v12 = t18
 					p19 := v9 - v17
@@ -57106,7 +58179,7 @@ func (m *Module) Mfn2582(v0, v1, v2, v3, v4, v5 int32) {
 					if uint32(v14) < uint32(v17) {
 						p21 = v14
 					}
-					t26 := m.Mfn3893(t24, t25, p21)
+					t26 := m.Mfn3925(t24, t25, p21)
 					mem = m.Mmemory
 					v11 = t26
 					p27 := v14 - v17
@@ -57140,7 +58213,7 @@ func (m *Module) Mfn2582(v0, v1, v2, v3, v4, v5 int32) {
 						if uint32(v9) < uint32(v7) {
 							p35 = t34
 						}
-						t36 := m.Mfn3893(t30, t31, p35)
+						t36 := m.Mfn3925(t30, t31, p35)
 						mem = m.Mmemory
 						v10 = t36
 						p37 := v9 - v7
@@ -57184,7 +58257,7 @@ func (m *Module) Mfn2582(v0, v1, v2, v3, v4, v5 int32) {
 							if uint32(v10) < uint32(v14) {
 								p47 = t46
 							}
-							t48 := m.Mfn3893(t41, t42, p47)
+							t48 := m.Mfn3925(t41, t42, p47)
 							mem = m.Mmemory
 							v15 = t48
 							p49 := v10 - v14
@@ -57232,11 +58305,11 @@ func (m *Module) Mfn2582(v0, v1, v2, v3, v4, v5 int32) {
 							goto l7
 						}
 						if uint32(v1) < uint32(v7) {
-							m.Mfn192(int32(583056), int32(19), int32(583008))
+							m.Mfn193(int32(583568), int32(19), int32(583520))
 							mem = m.Mmemory
 							goto l8
 						}
-						m.Mfn2582(v0+v17, v15, v2, v3, v4, v6+int32(8))
+						m.Mfn2612(v0+v17, v15, v2, v3, v4, v6+int32(8))
 						mem = m.Mmemory
 						v1 = v7
 						if uint32(v7) < uint32(33) {
@@ -57282,7 +58355,7 @@ func (m *Module) Mfn2582(v0, v1, v2, v3, v4, v5 int32) {
 						if uint32(v7) < uint32(v14) {
 							p60 = t59
 						}
-						t61 := m.Mfn3893(t54, t55, p60)
+						t61 := m.Mfn3925(t54, t55, p60)
 						mem = m.Mmemory
 						v15 = t61
 						p62 := v7 - v14
@@ -57350,7 +58423,7 @@ func (m *Module) Mfn2582(v0, v1, v2, v3, v4, v5 int32) {
 				goto l17
 			l24:
 			}
-			m.Mfn16(v10, v1, v1, int32(583024))
+			m.Mfn16(v10, v1, v1, int32(583536))
 			mem = m.Mmemory
 			panic("wasm2go: unreachable")
 		}
@@ -57372,9 +58445,9 @@ func (m *Module) Mfn2582(v0, v1, v2, v3, v4, v5 int32) {
 		if uint32(v7) <= uint32(7) {
 			goto l25
 		}
-		m.Mfn2330(v0, v2)
+		m.Mfn2359(v0, v2)
 		mem = m.Mmemory
-		m.Mfn2330(v9, v11)
+		m.Mfn2359(v9, v11)
 		mem = m.Mmemory
 		v13 = int32(4)
 		goto l26
@@ -57416,7 +58489,7 @@ func (m *Module) Mfn2582(v0, v1, v2, v3, v4, v5 int32) {
 			v9 = v3 + v9
 		l28:
 			memory_copy(mem, uint32(v9), uint32(v10), uint32(40))
-			m.Mfn414(v17, v9)
+			m.Mfn426(v17, v9)
 			mem = m.Mmemory
 			v10 = v10 + int32(40)
 			v9 = v9 + int32(40)
@@ -57451,7 +58524,7 @@ func (m *Module) Mfn2582(v0, v1, v2, v3, v4, v5 int32) {
 			if uint32(v17) < uint32(v12) {
 				p82 = t81
 			}
-			t83 := m.Mfn3893(t74, t75, p82)
+			t83 := m.Mfn3925(t74, t75, p82)
 			mem = m.Mmemory
 			v13 = t83
 			p84 := v17 - v12
@@ -57483,7 +58556,7 @@ func (m *Module) Mfn2582(v0, v1, v2, v3, v4, v5 int32) {
 			if uint32(v17) < uint32(v12) {
 				p95 = t94
 			}
-			t96 := m.Mfn3893(t87, t88, p95)
+			t96 := m.Mfn3925(t87, t88, p95)
 			mem = m.Mmemory
 			v16 = t96
 			p97 := v17 - v12
@@ -57542,7 +58615,7 @@ func (m *Module) Mfn2582(v0, v1, v2, v3, v4, v5 int32) {
 				goto l3
 			}
 		l33:
-			m.Mfn567()
+			m.Mfn580()
 			panic("wasm2go: unreachable")
 		}
 	}
@@ -57551,7 +58624,7 @@ l8:
 l3:
 	m.Mg0 = v6 + int32(48)
 }
-func (m *Module) Mfn2581(v0, v1, v2, v3, v4 int32) {
+func (m *Module) Mfn2611(v0, v1, v2, v3, v4 int32) {
 	var v5 int32
 	var v6, v7 int64
 	var v8, v9, v10, v11, v12, v13, v14, v15, v16, v17, v18, v19, v20, v21, v22, v23, v24, v25, v26, v27 int32
@@ -57630,7 +58703,7 @@ l34:
 				if uint32(v8) < uint32(v23) {
 					p12 = t11
 				}
-				t13 := m.Mfn3893(t9, t7, p12)
+				t13 := m.Mfn3925(t9, t7, p12)
 				mem = m.Mmemory
 				v24 = t13
 				p14 := v8 - v23
@@ -57659,7 +58732,7 @@ l34:
 					if uint32(v24) < uint32(v8) {
 						p19 = v24
 					}
-					t20 := m.Mfn3893(t17, t18, p19)
+					t20 := m.Mfn3925(t17, t18, p19)
 					mem = m.Mmemory
 					v22 = t20
 					p21 := v24 - v8
@@ -57700,7 +58773,7 @@ l34:
 				if uint32(v24) < uint32(v8) {
 					p27 = v24
 				}
-				t28 := m.Mfn3893(t25, t26, p27)
+				t28 := m.Mfn3925(t25, t26, p27)
 				mem = m.Mmemory
 				v22 = t28
 				p29 := v24 - v8
@@ -57780,7 +58853,7 @@ l34:
 				p35 = v20
 			}
 			v8 = p35
-			m.Mfn2582(t36, v8, v2, v3, int32(0), int32(0))
+			m.Mfn2612(t36, v8, v2, v3, int32(0), int32(0))
 			mem = m.Mmemory
 			v16 = v8<<1 | int32(1)
 		}
@@ -57830,13 +58903,13 @@ l2:
 				goto l20
 			}
 		l19:
-			m.Mfn2582(v14, v23, v2, v3, int32(bits.LeadingZeros32(uint32(v23|int32(1))))<<1^int32(62), int32(0))
+			m.Mfn2612(v14, v23, v2, v3, int32(bits.LeadingZeros32(uint32(v23|int32(1))))<<1^int32(62), int32(0))
 			mem = m.Mmemory
 		l20:
 			if v12&int32(1) != 0 {
 				goto l22
 			}
-			m.Mfn2582(v14+v23*int32(40), v22, v2, v3, int32(bits.LeadingZeros32(uint32(v22|int32(1))))<<1^int32(62), int32(0))
+			m.Mfn2612(v14+v23*int32(40), v22, v2, v3, int32(bits.LeadingZeros32(uint32(v22|int32(1))))<<1^int32(62), int32(0))
 			mem = m.Mmemory
 		l22:
 			{
@@ -57892,7 +58965,7 @@ l2:
 					if uint32(v20) < uint32(v8) {
 						p55 = t54
 					}
-					t56 := m.Mfn3893(t49, t50, p55)
+					t56 := m.Mfn3925(t49, t50, p55)
 					mem = m.Mmemory
 					v12 = t56
 					p57 := v20 - v8
@@ -57946,7 +59019,7 @@ l2:
 					if uint32(v22) < uint32(v12) {
 						p68 = t67
 					}
-					t69 := m.Mfn3893(t60, t61, p68)
+					t69 := m.Mfn3925(t60, t61, p68)
 					mem = m.Mmemory
 					v14 = t69
 					p70 := v22 - v12
@@ -58008,11 +59081,11 @@ l33:
 	if v12&int32(1) != 0 {
 		goto l35
 	}
-	m.Mfn2582(v0, v1, v2, v3, int32(bits.LeadingZeros32(uint32(v1|int32(1))))<<1^int32(62), int32(0))
+	m.Mfn2612(v0, v1, v2, v3, int32(bits.LeadingZeros32(uint32(v1|int32(1))))<<1^int32(62), int32(0))
 l35:
 	m.Mg0 = v5 + int32(336)
 }
-func (m *Module) Mfn2580(v0, v1 int32) {
+func (m *Module) Mfn2610(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(4096)
@@ -58035,7 +59108,7 @@ func (m *Module) Mfn2580(v0, v1 int32) {
 			if uint32(v3) < uint32(103) {
 				goto l0
 			}
-			m.Mfn2326(v2, v3)
+			m.Mfn2355(v2, v3)
 			mem = m.Mmemory
 			t4 := int32(load32(mem, uint64(uint32(v2))+4))
 			t5 := v0
@@ -58052,8 +59125,8 @@ func (m *Module) Mfn2580(v0, v1 int32) {
 			if uint32(v1) < uint32(65) {
 				p12 = 1
 			}
-			m.Mfn2581(t5, t6, t10, t11, p12)
-			m.Mfn413(v3, v4)
+			m.Mfn2611(t5, t6, t10, t11, p12)
+			m.Mfn425(v3, v4)
 			m.Mfn41(v5, v3, int32(8), int32(40))
 			goto l1
 		}
@@ -58065,12 +59138,12 @@ func (m *Module) Mfn2580(v0, v1 int32) {
 		if uint32(v1) < uint32(65) {
 			p16 = 1
 		}
-		m.Mfn2581(t13, t14, t15, int32(102), p16)
+		m.Mfn2611(t13, t14, t15, int32(102), p16)
 	}
 l1:
 	m.Mg0 = v2 + int32(4096)
 }
-func (m *Module) Mfn2585(v0, v1, v2, v3, v4, v5 int32) {
+func (m *Module) Mfn2615(v0, v1, v2, v3, v4, v5 int32) {
 	var v6, v7, v8, v9, v10, v11, v12, v13, v14, v15, v16, v17, v18 int32
 	t0 := m.Mg0
 	v6 = t0 - int32(48)
@@ -58084,7 +59157,7 @@ func (m *Module) Mfn2585(v0, v1, v2, v3, v4, v5 int32) {
 				if v4 != 0 {
 					goto l2
 				}
-				m.Mfn2584(v0, v1, v2, v3, int32(1))
+				m.Mfn2614(v0, v1, v2, v3, int32(1))
 				mem = m.Mmemory
 				goto l3
 			l2:
@@ -58097,7 +59170,7 @@ func (m *Module) Mfn2585(v0, v1, v2, v3, v4, v5 int32) {
 						if uint32(v1) < uint32(64) {
 							goto l4
 						}
-						t2 := m.Mfn2329(v0, v10, v7, v9)
+						t2 := m.Mfn2358(v0, v10, v7, v9)
 						mem = m.Mmemory
 						v11 = t2
 						goto l5
@@ -58118,7 +59191,7 @@ func (m *Module) Mfn2585(v0, v1, v2, v3, v4, v5 int32) {
 					if uint32(v9) < uint32(v14) {
 						p10 = t9
 					}
-					t11 := m.Mfn3893(t5, t7, p10)
+					t11 := m.Mfn3925(t5, t7, p10)
 					mem = m.Mmemory
 					v15 = t11
 					v11 = v0
@@ -58133,7 +59206,7 @@ func (m *Module) Mfn2585(v0, v1, v2, v3, v4, v5 int32) {
 					if uint32(v9) < uint32(v17) {
 						p17 = t16
 					}
-					t18 := m.Mfn3893(t13, t15, p17)
+					t18 := m.Mfn3925(t13, t15, p17)
 					mem = m.Mmemory
 					v12 = t18
 					p19 := v9 - v17
@@ -58156,7 +59229,7 @@ func (m *Module) Mfn2585(v0, v1, v2, v3, v4, v5 int32) {
 					if uint32(v14) < uint32(v17) {
 						p21 = v14
 					}
-					t26 := m.Mfn3893(t24, t25, p21)
+					t26 := m.Mfn3925(t24, t25, p21)
 					mem = m.Mmemory
 					v11 = t26
 					p27 := v14 - v17
@@ -58190,7 +59263,7 @@ func (m *Module) Mfn2585(v0, v1, v2, v3, v4, v5 int32) {
 						if uint32(v9) < uint32(v7) {
 							p35 = t34
 						}
-						t36 := m.Mfn3893(t30, t31, p35)
+						t36 := m.Mfn3925(t30, t31, p35)
 						mem = m.Mmemory
 						v10 = t36
 						p37 := v9 - v7
@@ -58234,7 +59307,7 @@ func (m *Module) Mfn2585(v0, v1, v2, v3, v4, v5 int32) {
 							if uint32(v10) < uint32(v14) {
 								p47 = t46
 							}
-							t48 := m.Mfn3893(t41, t42, p47)
+							t48 := m.Mfn3925(t41, t42, p47)
 							mem = m.Mmemory
 							v15 = t48
 							p49 := v10 - v14
@@ -58282,11 +59355,11 @@ func (m *Module) Mfn2585(v0, v1, v2, v3, v4, v5 int32) {
 							goto l7
 						}
 						if uint32(v1) < uint32(v7) {
-							m.Mfn192(int32(583056), int32(19), int32(583008))
+							m.Mfn193(int32(583568), int32(19), int32(583520))
 							mem = m.Mmemory
 							goto l8
 						}
-						m.Mfn2585(v0+v17, v15, v2, v3, v4, v6+int32(8))
+						m.Mfn2615(v0+v17, v15, v2, v3, v4, v6+int32(8))
 						mem = m.Mmemory
 						v1 = v7
 						if uint32(v7) < uint32(33) {
@@ -58332,7 +59405,7 @@ func (m *Module) Mfn2585(v0, v1, v2, v3, v4, v5 int32) {
 						if uint32(v7) < uint32(v14) {
 							p60 = t59
 						}
-						t61 := m.Mfn3893(t54, t55, p60)
+						t61 := m.Mfn3925(t54, t55, p60)
 						mem = m.Mmemory
 						v15 = t61
 						p62 := v7 - v14
@@ -58400,7 +59473,7 @@ func (m *Module) Mfn2585(v0, v1, v2, v3, v4, v5 int32) {
 				goto l17
 			l24:
 			}
-			m.Mfn16(v10, v1, v1, int32(583024))
+			m.Mfn16(v10, v1, v1, int32(583536))
 			mem = m.Mmemory
 			panic("wasm2go: unreachable")
 		}
@@ -58422,9 +59495,9 @@ func (m *Module) Mfn2585(v0, v1, v2, v3, v4, v5 int32) {
 		if uint32(v7) <= uint32(7) {
 			goto l25
 		}
-		m.Mfn2330(v0, v2)
+		m.Mfn2359(v0, v2)
 		mem = m.Mmemory
-		m.Mfn2330(v9, v11)
+		m.Mfn2359(v9, v11)
 		mem = m.Mmemory
 		v13 = int32(4)
 		goto l26
@@ -58466,7 +59539,7 @@ func (m *Module) Mfn2585(v0, v1, v2, v3, v4, v5 int32) {
 			v9 = v3 + v9
 		l28:
 			memory_copy(mem, uint32(v9), uint32(v10), uint32(40))
-			m.Mfn414(v17, v9)
+			m.Mfn426(v17, v9)
 			mem = m.Mmemory
 			v10 = v10 + int32(40)
 			v9 = v9 + int32(40)
@@ -58501,7 +59574,7 @@ func (m *Module) Mfn2585(v0, v1, v2, v3, v4, v5 int32) {
 			if uint32(v17) < uint32(v12) {
 				p82 = t81
 			}
-			t83 := m.Mfn3893(t74, t75, p82)
+			t83 := m.Mfn3925(t74, t75, p82)
 			mem = m.Mmemory
 			v13 = t83
 			p84 := v17 - v12
@@ -58533,7 +59606,7 @@ func (m *Module) Mfn2585(v0, v1, v2, v3, v4, v5 int32) {
 			if uint32(v17) < uint32(v12) {
 				p95 = t94
 			}
-			t96 := m.Mfn3893(t87, t88, p95)
+			t96 := m.Mfn3925(t87, t88, p95)
 			mem = m.Mmemory
 			v16 = t96
 			p97 := v17 - v12
@@ -58592,7 +59665,7 @@ func (m *Module) Mfn2585(v0, v1, v2, v3, v4, v5 int32) {
 				goto l3
 			}
 		l33:
-			m.Mfn567()
+			m.Mfn580()
 			panic("wasm2go: unreachable")
 		}
 	}
@@ -58601,7 +59674,7 @@ l8:
 l3:
 	m.Mg0 = v6 + int32(48)
 }
-func (m *Module) Mfn2584(v0, v1, v2, v3, v4 int32) {
+func (m *Module) Mfn2614(v0, v1, v2, v3, v4 int32) {
 	var v5 int32
 	var v6, v7 int64
 	var v8, v9, v10, v11, v12, v13, v14, v15, v16, v17, v18, v19, v20, v21, v22, v23, v24, v25, v26, v27 int32
@@ -58680,7 +59753,7 @@ l34:
 				if uint32(v8) < uint32(v23) {
 					p12 = t11
 				}
-				t13 := m.Mfn3893(t9, t7, p12)
+				t13 := m.Mfn3925(t9, t7, p12)
 				mem = m.Mmemory
 				v24 = t13
 				p14 := v8 - v23
@@ -58709,7 +59782,7 @@ l34:
 					if uint32(v24) < uint32(v8) {
 						p19 = v24
 					}
-					t20 := m.Mfn3893(t17, t18, p19)
+					t20 := m.Mfn3925(t17, t18, p19)
 					mem = m.Mmemory
 					v22 = t20
 					p21 := v24 - v8
@@ -58750,7 +59823,7 @@ l34:
 				if uint32(v24) < uint32(v8) {
 					p27 = v24
 				}
-				t28 := m.Mfn3893(t25, t26, p27)
+				t28 := m.Mfn3925(t25, t26, p27)
 				mem = m.Mmemory
 				v22 = t28
 				p29 := v24 - v8
@@ -58830,7 +59903,7 @@ l34:
 				p35 = v20
 			}
 			v8 = p35
-			m.Mfn2585(t36, v8, v2, v3, int32(0), int32(0))
+			m.Mfn2615(t36, v8, v2, v3, int32(0), int32(0))
 			mem = m.Mmemory
 			v16 = v8<<1 | int32(1)
 		}
@@ -58880,13 +59953,13 @@ l2:
 				goto l20
 			}
 		l19:
-			m.Mfn2585(v14, v23, v2, v3, int32(bits.LeadingZeros32(uint32(v23|int32(1))))<<1^int32(62), int32(0))
+			m.Mfn2615(v14, v23, v2, v3, int32(bits.LeadingZeros32(uint32(v23|int32(1))))<<1^int32(62), int32(0))
 			mem = m.Mmemory
 		l20:
 			if v12&int32(1) != 0 {
 				goto l22
 			}
-			m.Mfn2585(v14+v23*int32(40), v22, v2, v3, int32(bits.LeadingZeros32(uint32(v22|int32(1))))<<1^int32(62), int32(0))
+			m.Mfn2615(v14+v23*int32(40), v22, v2, v3, int32(bits.LeadingZeros32(uint32(v22|int32(1))))<<1^int32(62), int32(0))
 			mem = m.Mmemory
 		l22:
 			{
@@ -58942,7 +60015,7 @@ l2:
 					if uint32(v20) < uint32(v8) {
 						p55 = t54
 					}
-					t56 := m.Mfn3893(t49, t50, p55)
+					t56 := m.Mfn3925(t49, t50, p55)
 					mem = m.Mmemory
 					v12 = t56
 					p57 := v20 - v8
@@ -58996,7 +60069,7 @@ l2:
 					if uint32(v22) < uint32(v12) {
 						p68 = t67
 					}
-					t69 := m.Mfn3893(t60, t61, p68)
+					t69 := m.Mfn3925(t60, t61, p68)
 					mem = m.Mmemory
 					v14 = t69
 					p70 := v22 - v12
@@ -59058,11 +60131,11 @@ l33:
 	if v12&int32(1) != 0 {
 		goto l35
 	}
-	m.Mfn2585(v0, v1, v2, v3, int32(bits.LeadingZeros32(uint32(v1|int32(1))))<<1^int32(62), int32(0))
+	m.Mfn2615(v0, v1, v2, v3, int32(bits.LeadingZeros32(uint32(v1|int32(1))))<<1^int32(62), int32(0))
 l35:
 	m.Mg0 = v5 + int32(336)
 }
-func (m *Module) Mfn2583(v0, v1 int32) {
+func (m *Module) Mfn2613(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(4096)
@@ -59085,7 +60158,7 @@ func (m *Module) Mfn2583(v0, v1 int32) {
 			if uint32(v3) < uint32(103) {
 				goto l0
 			}
-			m.Mfn2326(v2, v3)
+			m.Mfn2355(v2, v3)
 			mem = m.Mmemory
 			t4 := int32(load32(mem, uint64(uint32(v2))+4))
 			t5 := v0
@@ -59102,8 +60175,8 @@ func (m *Module) Mfn2583(v0, v1 int32) {
 			if uint32(v1) < uint32(65) {
 				p12 = 1
 			}
-			m.Mfn2584(t5, t6, t10, t11, p12)
-			m.Mfn413(v3, v4)
+			m.Mfn2614(t5, t6, t10, t11, p12)
+			m.Mfn425(v3, v4)
 			m.Mfn41(v5, v3, int32(8), int32(40))
 			goto l1
 		}
@@ -59115,14 +60188,14 @@ func (m *Module) Mfn2583(v0, v1 int32) {
 		if uint32(v1) < uint32(65) {
 			p16 = 1
 		}
-		m.Mfn2584(t13, t14, t15, int32(102), p16)
+		m.Mfn2614(t13, t14, t15, int32(102), p16)
 	}
 l1:
 	m.Mg0 = v2 + int32(4096)
 }
-func (m *Module) Mfn2586(v0 int32) {
+func (m *Module) Mfn2616(v0 int32) {
 	var v1, v2 int32
-	t0 := m.Mfn675()
+	t0 := m.Mfn687()
 	v1 = t0
 	mem := m.Mmemory
 	{
@@ -59130,12 +60203,12 @@ func (m *Module) Mfn2586(v0 int32) {
 		mem = m.Mmemory
 		v2 = t1
 		if v2 == 0 {
-			m.Mfn154(int32(8), int32(14352))
+			m.Mfn155(int32(8), int32(14352))
 			panic("wasm2go: unreachable")
 		}
 		memory_copy(mem, uint32(v2), uint32(v0), uint32(4776))
 		mem[uint64(uint32(v2))+14344] = byte(i32(0))
-		_ = m.Mfn676(v1+int32(8), v2, int32(294772))
+		_ = m.Mfn688(v1+int32(8), v2, int32(295028))
 		mem = m.Mmemory
 		t3 := int32(load32(mem, uint64(uint32(v1))))
 		t4 := v1
@@ -59144,15 +60217,15 @@ func (m *Module) Mfn2586(v0 int32) {
 		if v2 != int32(1) {
 			return
 		}
-		m.Mfn677(v1)
+		m.Mfn689(v1)
 		return
 	}
 }
-func (m *Module) Mfn2626(v0 int32) {
+func (m *Module) Mfn2656(v0 int32) {
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+32))
 	t1 := int32(load32(mem, uint64(uint32(v0))+36))
-	m.Mfn748(t0, t1)
+	m.Mfn760(t0, t1)
 	mem = m.Mmemory
 	t2 := int32(load32(mem, uint64(uint32(v0))+8))
 	t3 := int32(load32(mem, uint64(uint32(v0))+12))
@@ -59162,7 +60235,7 @@ func (m *Module) Mfn2626(v0 int32) {
 	t5 := int32(load32(mem, uint64(uint32(v0))+24))
 	m.Mfn41(t4, t5, int32(1), int32(1))
 }
-func (m *Module) Mfn2606(v0 int32) {
+func (m *Module) Mfn2636(v0 int32) {
 	var v1, v2, v3, v4, v5, v6 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+212))
@@ -59174,7 +60247,7 @@ func (m *Module) Mfn2606(v0 int32) {
 	if v2 != int32(1) {
 		goto l0
 	}
-	m.Mfn127(v1)
+	m.Mfn128(v1)
 	mem = m.Mmemory
 l0:
 	t3 := int32(load32(mem, uint64(uint32(v0))+200))
@@ -59194,7 +60267,7 @@ l0:
 		if v2 != int32(1) {
 			goto l1
 		}
-		m.Mfn128(v1)
+		m.Mfn129(v1)
 		mem = m.Mmemory
 	}
 l1:
@@ -59208,7 +60281,7 @@ l1:
 		}
 		v1 = v3
 	l3:
-		m.Mfn2626(v1)
+		m.Mfn2656(v1)
 		mem = m.Mmemory
 		v1 = v1 + int32(48)
 		v2 = v2 + int32(-1)
@@ -59251,7 +60324,7 @@ l4:
 	l23:
 		if v5 != 0 {
 			if v6&int32(1) == 0 {
-				m.Mfn132(int32(576988))
+				m.Mfn133(int32(577500))
 				mem = m.Mmemory
 				panic("wasm2go: unreachable")
 			}
@@ -59293,7 +60366,7 @@ l4:
 							}
 							m.Mfn10(t27, p26, int32(8))
 							mem = m.Mmemory
-							m.Mfn132(int32(576664))
+							m.Mfn133(int32(577176))
 							mem = m.Mmemory
 							panic("wasm2go: unreachable")
 						}
@@ -59415,7 +60488,7 @@ l4:
 		m.Mfn10(t38, p37, int32(8))
 	}
 }
-func (m *Module) Mfn2600(v0 int32) {
+func (m *Module) Mfn2630(v0 int32) {
 	var v1, v2, v3, v4, v5, v6 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+256))
@@ -59453,7 +60526,7 @@ l0:
 			goto l1
 		}
 		t12 := int32(load32(mem, uint64(uint32(v0))+264))
-		m.Mfn1001(t12)
+		m.Mfn1012(t12)
 		mem = m.Mmemory
 	}
 l1:
@@ -59462,7 +60535,7 @@ l1:
 		if t13 == int32(-1) {
 			goto l2
 		}
-		m.Mfn1473(v0 + int32(176))
+		m.Mfn1495(v0 + int32(176))
 		mem = m.Mmemory
 	}
 l2:
@@ -59477,9 +60550,9 @@ l2:
 		mem = m.Mmemory
 	}
 l3:
-	m.Mfn1466(v0 + int32(232))
+	m.Mfn1488(v0 + int32(232))
 	mem = m.Mmemory
-	m.Mfn998(v0 + int32(32))
+	m.Mfn1009(v0 + int32(32))
 	mem = m.Mmemory
 	v2 = int32(0)
 	{
@@ -59505,7 +60578,7 @@ l5:
 	l22:
 		if v4 != 0 {
 			if v5&int32(1) == 0 {
-				m.Mfn132(int32(576988))
+				m.Mfn133(int32(577500))
 				mem = m.Mmemory
 				panic("wasm2go: unreachable")
 			}
@@ -59547,7 +60620,7 @@ l5:
 							}
 							m.Mfn10(t29, p28, int32(8))
 							mem = m.Mmemory
-							m.Mfn132(int32(576664))
+							m.Mfn133(int32(577176))
 							mem = m.Mmemory
 							panic("wasm2go: unreachable")
 						}
@@ -59667,7 +60740,7 @@ l7:
 		m.Mfn10(v0, int32(296), int32(8))
 	}
 }
-func (m *Module) Mfn2607(v0 int32) {
+func (m *Module) Mfn2637(v0 int32) {
 	var v1, v2, v3, v4, v5, v6 int32
 	v1 = int32(0)
 	mem := m.Mmemory
@@ -59690,7 +60763,7 @@ func (m *Module) Mfn2607(v0 int32) {
 	l19:
 		if v3 != 0 {
 			if v4&int32(1) == 0 {
-				m.Mfn132(int32(576988))
+				m.Mfn133(int32(577500))
 				mem = m.Mmemory
 				panic("wasm2go: unreachable")
 			}
@@ -59732,7 +60805,7 @@ func (m *Module) Mfn2607(v0 int32) {
 							}
 							m.Mfn10(t14, p13, int32(4))
 							mem = m.Mmemory
-							m.Mfn132(int32(576664))
+							m.Mfn133(int32(577176))
 							mem = m.Mmemory
 							panic("wasm2go: unreachable")
 						}
@@ -59809,7 +60882,7 @@ func (m *Module) Mfn2607(v0 int32) {
 				goto l19
 			}
 			t24 := int32(load32(mem, uint64(uint32(v5))))
-			m.Mfn2600(t24)
+			m.Mfn2630(t24)
 			mem = m.Mmemory
 			goto l19
 		}
@@ -59869,7 +60942,7 @@ func (m *Module) Mfn2607(v0 int32) {
 		m.Mfn10(t30, p29, int32(4))
 	}
 }
-func (m *Module) Mfn2629(v0 int32) {
+func (m *Module) Mfn2659(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
@@ -59880,7 +60953,7 @@ func (m *Module) Mfn2629(v0 int32) {
 		}
 		switch v1 + int32(-2) {
 		default:
-			m.Mfn192(int32(457408), int32(121), int32(457468))
+			m.Mfn193(int32(457944), int32(121), int32(458004))
 			mem = m.Mmemory
 			panic("wasm2go: unreachable")
 		case 1:
@@ -59890,7 +60963,7 @@ func (m *Module) Mfn2629(v0 int32) {
 		}
 	}
 }
-func (m *Module) Mfn2608(v0 int32) {
+func (m *Module) Mfn2638(v0 int32) {
 	var v1, v2 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
@@ -59902,13 +60975,13 @@ func (m *Module) Mfn2608(v0 int32) {
 	if v2 != int32(1) {
 		goto l0
 	}
-	m.Mfn1001(v1)
+	m.Mfn1012(v1)
 l0:
-	m.Mfn2629(v0 + int32(4))
+	m.Mfn2659(v0 + int32(4))
 }
-func (m *Module) Mfn2599(v0 int32) {
+func (m *Module) Mfn2629(v0 int32) {
 	var v1 int32
-	m.Mfn2606(v0 + int32(8))
+	m.Mfn2636(v0 + int32(8))
 	mem := m.Mmemory
 	{
 		t0 := int32(load32(mem, uint64(uint32(v0))+368))
@@ -59925,12 +60998,12 @@ l0:
 	t3 := int32(load32(mem, uint64(uint32(v0+int32(292)))))
 	m.Mfn41(t2, t3, int32(1), int32(1))
 	mem = m.Mmemory
-	m.Mfn2607(v0 + int32(304))
+	m.Mfn2637(v0 + int32(304))
 	mem = m.Mmemory
-	m.Mfn2608(v0 + int32(320))
+	m.Mfn2638(v0 + int32(320))
 	mem = m.Mmemory
 	t4 := int32(load32(mem, uint64(uint32(v0))+380))
-	m.Mfn1856(t4)
+	m.Mfn1883(t4)
 	mem = m.Mmemory
 	{
 		if v0 == int32(-1) {
@@ -59946,7 +61019,7 @@ l0:
 		m.Mfn10(v0, int32(392), int32(8))
 	}
 }
-func (m *Module) Mfn2627(v0 int32) {
+func (m *Module) Mfn2657(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
@@ -59954,7 +61027,7 @@ func (m *Module) Mfn2627(v0 int32) {
 		if t0 != int32(3) {
 			return
 		}
-		m.Mfn1877(v0 + int32(8))
+		m.Mfn1904(v0 + int32(8))
 		mem = m.Mmemory
 		t1 := int32(load32(mem, uint64(uint32(v0))+12))
 		v1 = t1
@@ -59966,31 +61039,31 @@ func (m *Module) Mfn2627(v0 int32) {
 		m.Mt0[uint(t3)].(func(int32))(t2)
 	}
 }
-func (m *Module) Mfn2622(v0 int32) {
+func (m *Module) Mfn2652(v0 int32) {
 	var v1 int32
 	v1 = int32(48)
 	{
 		t0 := int32(m.Mmemory[uint64(uint32(v0))+140])
 		switch t0 {
 		case 3:
-			m.Mfn713(v0 + int32(8))
+			m.Mfn725(v0 + int32(8))
 			v1 = int32(96)
 			fallthrough
 		case 0:
-			m.Mfn2627(v0 + v1)
+			m.Mfn2657(v0 + v1)
 			fallthrough
 		default:
 		}
 	}
 }
-func (m *Module) Mfn2623(v0 int32) {
+func (m *Module) Mfn2653(v0 int32) {
 	t0 := int32(m.Mmemory[uint64(uint32(v0))+292])
 	switch t0 {
 	case 0:
-		m.Mfn129(v0)
+		m.Mfn130(v0)
 		return
 	case 3:
-		m.Mfn889(v0 + int32(96))
+		m.Mfn900(v0 + int32(96))
 		t1 := int32(load32(m.Mmemory, uint64(uint32(v0))+280))
 		t2 := int32(load32(m.Mmemory, uint64(uint32(v0+int32(284)))))
 		m.Mfn41(t1, t2, int32(1), int32(1))
@@ -59998,7 +61071,7 @@ func (m *Module) Mfn2623(v0 int32) {
 	default:
 	}
 }
-func (m *Module) Mfn2624(v0 int32) {
+func (m *Module) Mfn2654(v0 int32) {
 	mem := m.Mmemory
 	{
 		{
@@ -60011,7 +61084,7 @@ func (m *Module) Mfn2624(v0 int32) {
 				if t1 != int32(3) {
 					goto l3
 				}
-				m.Mfn2626(v0 + int32(352))
+				m.Mfn2656(v0 + int32(352))
 				mem = m.Mmemory
 				goto l3
 			case 1:
@@ -60019,7 +61092,7 @@ func (m *Module) Mfn2624(v0 int32) {
 				if t2 != int32(3) {
 					goto l3
 				}
-				m.Mfn713(v0 + int32(352))
+				m.Mfn725(v0 + int32(352))
 				mem = m.Mmemory
 			}
 		}
@@ -60028,10 +61101,10 @@ func (m *Module) Mfn2624(v0 int32) {
 		if t3 != int32(3) {
 			return
 		}
-		m.Mfn2623(v0 + int32(16))
+		m.Mfn2653(v0 + int32(16))
 	}
 }
-func (m *Module) Mfn2625(v0 int32) {
+func (m *Module) Mfn2655(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
@@ -60048,7 +61121,7 @@ func (m *Module) Mfn2625(v0 int32) {
 				v1 = int32(72)
 				goto l3
 			case 3:
-				m.Mfn713(v0 + int32(152))
+				m.Mfn725(v0 + int32(152))
 				mem = m.Mmemory
 				t2 := int32(mem[uint64(uint32(v0))+200])
 				if t2 != int32(4) {
@@ -60068,7 +61141,7 @@ func (m *Module) Mfn2625(v0 int32) {
 		m.Mfn41(t4, t5, int32(1), int32(1))
 	}
 }
-func (m *Module) Mfn2619(v0 int32) {
+func (m *Module) Mfn2649(v0 int32) {
 	var v1 int32
 	{
 		{
@@ -60077,24 +61150,24 @@ func (m *Module) Mfn2619(v0 int32) {
 			default:
 				return
 			case 0:
-				m.Mfn2622(v0 + int32(48))
+				m.Mfn2652(v0 + int32(48))
 				return
 			case 1:
 				t1 := int32(m.Mmemory[uint64(uint32(v0))+360])
 				if t1 != int32(3) {
 					goto l5
 				}
-				m.Mfn2623(v0 + int32(56))
+				m.Mfn2653(v0 + int32(56))
 				goto l5
 			case 2:
-				m.Mfn2624(v0 + int32(48))
+				m.Mfn2654(v0 + int32(48))
 				goto l5
 			case 3:
-				m.Mfn2625(v0 + int32(112))
+				m.Mfn2655(v0 + int32(112))
 				t2 := int32(load32(m.Mmemory, uint64(uint32(v0))+48))
 				t3 := int32(load32(m.Mmemory, uint64(uint32(v0+int32(52)))))
 				m.Mfn41(t2, t3, int32(1), int32(1))
-				m.Mfn2626(v0 + int32(60))
+				m.Mfn2656(v0 + int32(60))
 			}
 		}
 	l5:
@@ -60105,11 +61178,11 @@ func (m *Module) Mfn2619(v0 int32) {
 			return
 		}
 		t5 := int32(load32(m.Mmemory, uint64(uint32(v0+int32(20)))))
-		m.Mfn1000(v1, t5)
+		m.Mfn1011(v1, t5)
 		return
 	}
 }
-func (m *Module) Mfn2615(v0 int32) {
+func (m *Module) Mfn2645(v0 int32) {
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+56))
 	t1 := int32(load32(mem, uint64(uint32(v0))+60))
@@ -60120,28 +61193,28 @@ func (m *Module) Mfn2615(v0 int32) {
 		if t2 == int32(255) {
 			return
 		}
-		m.Mfn208(v0 + int32(32))
+		m.Mfn209(v0 + int32(32))
 	}
 }
-func (m *Module) Mfn2620(v0 int32) {
+func (m *Module) Mfn2650(v0 int32) {
 	t0 := int32(m.Mmemory[uint64(uint32(v0))+584])
 	if t0 != int32(3) {
 		return
 	}
-	m.Mfn2619(v0 + int32(80))
-	m.Mfn2615(v0 + int32(8))
+	m.Mfn2649(v0 + int32(80))
+	m.Mfn2645(v0 + int32(8))
 }
-func (m *Module) Mfn2621(v0 int32) {
-	m.Mfn208(v0 + int32(40))
+func (m *Module) Mfn2651(v0 int32) {
+	m.Mfn209(v0 + int32(40))
 	{
 		t0 := int32(load32(m.Mmemory, uint64(uint32(v0))))
 		if t0 == int32(-1) {
 			return
 		}
-		m.Mfn2626(v0)
+		m.Mfn2656(v0)
 	}
 }
-func (m *Module) Mfn2617(v0 int32) {
+func (m *Module) Mfn2647(v0 int32) {
 	{
 		t0 := int32(m.Mmemory[uint64(uint32(v0))+35])
 		switch t0 + int32(-3) {
@@ -60154,27 +61227,27 @@ func (m *Module) Mfn2617(v0 int32) {
 			if t1 != int32(3) {
 				return
 			}
-			m.Mfn713(v0 + int32(72))
+			m.Mfn725(v0 + int32(72))
 			return
 		case 1:
-			m.Mfn2619(v0 + int32(40))
+			m.Mfn2649(v0 + int32(40))
 		}
 	}
 	return
 l2:
-	m.Mfn2620(v0 + int32(128))
-	m.Mfn2621(v0 + int32(48))
+	m.Mfn2650(v0 + int32(128))
+	m.Mfn2651(v0 + int32(48))
 	m.Mmemory[uint64(uint32(v0))+34] = byte(i32(0))
 }
-func (m *Module) Mfn2628(v0 int32) {
+func (m *Module) Mfn2658(v0 int32) {
 	t0 := int32(m.Mmemory[uint64(uint32(v0))+808])
 	if t0 != int32(3) {
 		return
 	}
-	m.Mfn2617(v0 + int32(80))
-	m.Mfn2615(v0 + int32(8))
+	m.Mfn2647(v0 + int32(80))
+	m.Mfn2645(v0 + int32(8))
 }
-func (m *Module) Mfn2618(v0 int32) {
+func (m *Module) Mfn2648(v0 int32) {
 	mem := m.Mmemory
 	{
 		t0 := int32(mem[uint64(uint32(v0))+26])
@@ -60184,7 +61257,7 @@ func (m *Module) Mfn2618(v0 int32) {
 		default:
 			return
 		case 1:
-			m.Mfn2627(v0 + int32(28))
+			m.Mfn2657(v0 + int32(28))
 			mem = m.Mmemory
 			goto l0
 		case 2:
@@ -60193,13 +61266,13 @@ func (m *Module) Mfn2618(v0 int32) {
 				if t1 != int32(3) {
 					goto l4
 				}
-				m.Mfn2628(v0 + int32(40))
+				m.Mfn2658(v0 + int32(40))
 				mem = m.Mmemory
 			}
 		l4:
 			t2 := int32(load32(mem, uint64(uint32(v0))+28))
 			t3 := int32(load32(mem, uint64(uint32(v0+int32(32)))))
-			m.Mfn1000(t2, t3)
+			m.Mfn1011(t2, t3)
 			mem = m.Mmemory
 			mem[uint64(uint32(v0))+24] = byte(i32(0))
 		}
@@ -60207,24 +61280,24 @@ func (m *Module) Mfn2618(v0 int32) {
 l0:
 	mem[uint64(uint32(v0))+25] = byte(i32(0))
 }
-func (m *Module) Mfn2616(v0 int32) {
+func (m *Module) Mfn2646(v0 int32) {
 	var v1 int32
 	v1 = int32(8)
 	{
 		t0 := int32(m.Mmemory[uint64(uint32(v0))+1796])
 		switch t0 {
 		case 3:
-			m.Mfn713(v0 + int32(880))
+			m.Mfn725(v0 + int32(880))
 			v1 = int32(912)
 			fallthrough
 		case 0:
-			m.Mfn2618(v0 + v1)
+			m.Mfn2648(v0 + v1)
 			fallthrough
 		default:
 		}
 	}
 }
-func (m *Module) Mfn2614(v0 int32) {
+func (m *Module) Mfn2644(v0 int32) {
 	mem := m.Mmemory
 	{
 		t0 := int32(mem[uint64(uint32(v0))+32])
@@ -60238,14 +61311,14 @@ func (m *Module) Mfn2614(v0 int32) {
 			if t1 != int32(3) {
 				return
 			}
-			m.Mfn2616(v0 + int32(56))
+			m.Mfn2646(v0 + int32(56))
 		}
 	}
 	return
 l1:
-	m.Mfn2617(v0 + int32(40))
+	m.Mfn2647(v0 + int32(40))
 }
-func (m *Module) Mfn2609(v0 int32) {
+func (m *Module) Mfn2639(v0 int32) {
 	mem := m.Mmemory
 	{
 		t0 := int32(mem[uint64(uint32(v0))+2020])
@@ -60257,13 +61330,13 @@ func (m *Module) Mfn2609(v0 int32) {
 			if t1 != int32(3) {
 				goto l1
 			}
-			m.Mfn2614(v0 + int32(88))
+			m.Mfn2644(v0 + int32(88))
 		}
 	l1:
-		m.Mfn2615(v0 + int32(8))
+		m.Mfn2645(v0 + int32(8))
 	}
 }
-func (m *Module) Mfn2610(v0 int32) {
+func (m *Module) Mfn2640(v0 int32) {
 	mem := m.Mmemory
 	{
 		t0 := int32(mem[uint64(uint32(v0))+2040])
@@ -60275,14 +61348,14 @@ func (m *Module) Mfn2610(v0 int32) {
 			if t1 != int32(3) {
 				goto l1
 			}
-			m.Mfn2614(v0 + int32(120))
+			m.Mfn2644(v0 + int32(120))
 		}
 	l1:
-		m.Mfn2615(v0 + int32(40))
-		m.Mfn1485(v0 + int32(8))
+		m.Mfn2645(v0 + int32(40))
+		m.Mfn1507(v0 + int32(8))
 	}
 }
-func (m *Module) Mfn2611(v0 int32) {
+func (m *Module) Mfn2641(v0 int32) {
 	mem := m.Mmemory
 	{
 		t0 := int32(mem[uint64(uint32(v0))+2004])
@@ -60294,27 +61367,27 @@ func (m *Module) Mfn2611(v0 int32) {
 			if t1 != int32(3) {
 				goto l1
 			}
-			m.Mfn2614(v0 + int32(88))
+			m.Mfn2644(v0 + int32(88))
 		}
 	l1:
-		m.Mfn2615(v0 + int32(8))
+		m.Mfn2645(v0 + int32(8))
 	}
 }
-func (m *Module) Mfn2612(v0 int32) {
+func (m *Module) Mfn2642(v0 int32) {
 	t0 := int32(m.Mmemory[uint64(uint32(v0))+22])
 	switch t0 + int32(-3) {
 	case 0:
-		m.Mfn2611(v0 + int32(24))
+		m.Mfn2641(v0 + int32(24))
 		fallthrough
 	default:
 		return
 	case 1:
-		m.Mfn2611(v0 + int32(64))
-		m.Mfn1473(v0 + int32(24))
+		m.Mfn2641(v0 + int32(64))
+		m.Mfn1495(v0 + int32(24))
 		m.Mmemory[uint64(uint32(v0))+21] = byte(i32(0))
 	}
 }
-func (m *Module) Mfn2613(v0 int32) {
+func (m *Module) Mfn2643(v0 int32) {
 	{
 		t0 := int32(m.Mmemory[uint64(uint32(v0))+48])
 		switch t0 + int32(-3) {
@@ -60327,10 +61400,10 @@ func (m *Module) Mfn2613(v0 int32) {
 			if t1 != int32(3) {
 				return
 			}
-			m.Mfn713(v0 + int32(64))
+			m.Mfn725(v0 + int32(64))
 			return
 		case 1:
-			m.Mfn2611(v0 + int32(56))
+			m.Mfn2641(v0 + int32(56))
 		}
 	}
 	return
@@ -60340,12 +61413,12 @@ l2:
 		if t2 != int32(3) {
 			goto l4
 		}
-		m.Mfn2614(v0 + int32(136))
+		m.Mfn2644(v0 + int32(136))
 	}
 l4:
-	m.Mfn2615(v0 + int32(56))
+	m.Mfn2645(v0 + int32(56))
 }
-func (m *Module) Mfn2597(v0 int32) {
+func (m *Module) Mfn2627(v0 int32) {
 	var v1 int32
 	{
 		{
@@ -60354,10 +61427,10 @@ func (m *Module) Mfn2597(v0 int32) {
 			default:
 				return
 			case 2:
-				m.Mfn2609(v0 + int32(152))
+				m.Mfn2639(v0 + int32(152))
 				goto l7
 			case 3:
-				m.Mfn2610(v0 + int32(160))
+				m.Mfn2640(v0 + int32(160))
 				t1 := int32(load32(m.Mmemory, uint64(uint32(v0))+152))
 				v1 = t1
 				t2 := int32(load32(m.Mmemory, uint64(uint32(v1))))
@@ -60368,36 +61441,36 @@ func (m *Module) Mfn2597(v0 int32) {
 					goto l7
 				}
 				t4 := int32(load32(m.Mmemory, uint64(uint32(v0))+152))
-				m.Mfn1480(t4)
+				m.Mfn1502(t4)
 				goto l7
 			case 4:
 				t5 := int32(m.Mmemory[uint64(uint32(v0))+196])
 				if t5 != int32(3) {
 					goto l8
 				}
-				m.Mfn713(v0 + int32(160))
+				m.Mfn725(v0 + int32(160))
 				goto l8
 			case 5:
-				m.Mfn2611(v0 + int32(152))
+				m.Mfn2641(v0 + int32(152))
 				goto l8
 			case 0:
-				m.Mfn2612(v0 + int32(152))
+				m.Mfn2642(v0 + int32(152))
 				goto l9
 			case 1:
-				m.Mfn2613(v0 + int32(152))
+				m.Mfn2643(v0 + int32(152))
 			}
 		}
 	l7:
 		m.Mmemory[uint64(uint32(v0))+147] = byte(i32(0))
 	l8:
-		m.Mfn1473(v0 + int32(48))
+		m.Mfn1495(v0 + int32(48))
 	l9:
 		t6 := int32(load32(m.Mmemory, uint64(uint32(v0))+100))
 		t7 := int32(load32(m.Mmemory, uint64(uint32(v0+int32(104)))))
 		m.Mfn41(t6, t7, int32(1), int32(1))
 	}
 }
-func (m *Module) Mfn2595(v0, v1 int32) {
+func (m *Module) Mfn2625(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7 int32
 	mem := m.Mmemory
 	{
@@ -60409,7 +61482,7 @@ func (m *Module) Mfn2595(v0, v1 int32) {
 				{
 					t6 := int32(load32(mem, uint64(uint32(v1))))
 					if t6 != int32(1) {
-						m.Mfn132(int32(576988))
+						m.Mfn133(int32(577500))
 						mem = m.Mmemory
 						panic("wasm2go: unreachable")
 					}
@@ -60473,7 +61546,7 @@ func (m *Module) Mfn2595(v0, v1 int32) {
 							}
 							m.Mfn10(t21, p20, int32(4))
 							mem = m.Mmemory
-							m.Mfn132(int32(576664))
+							m.Mfn133(int32(577176))
 							mem = m.Mmemory
 							panic("wasm2go: unreachable")
 						}
@@ -60596,7 +61669,7 @@ func (m *Module) Mfn2595(v0, v1 int32) {
 l1:
 	store32(mem, uint64(uint32(v0)), uint32(0))
 }
-func (m *Module) Mfn2598(v0 int32) {
+func (m *Module) Mfn2628(v0 int32) {
 	var v1, v2 int32
 	t0 := m.Mg0
 	v1 = t0 - int32(16)
@@ -60607,12 +61680,12 @@ func (m *Module) Mfn2598(v0 int32) {
 		if t1 != int32(3) {
 			goto l0
 		}
-		m.Mfn2597(v0 + int32(32))
+		m.Mfn2627(v0 + int32(32))
 		mem = m.Mmemory
 		v2 = v0 + int32(2300)
 	l1:
 		{
-			m.Mfn2595(v1+int32(4), v2)
+			m.Mfn2625(v1+int32(4), v2)
 			mem = m.Mmemory
 			t2 := int32(load32(mem, uint64(uint32(v1))+4))
 			if t2 != 0 {
@@ -60633,12 +61706,12 @@ func (m *Module) Mfn2598(v0 int32) {
 			goto l0
 		}
 		t8 := int32(load32(mem, uint64(uint32(v0))+2272))
-		m.Mfn1480(t8)
+		m.Mfn1502(t8)
 	}
 l0:
 	m.Mg0 = v1 + int32(16)
 }
-func (m *Module) Mfn2601(v0 int32) {
+func (m *Module) Mfn2631(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
@@ -60660,7 +61733,7 @@ func (m *Module) Mfn2601(v0 int32) {
 							goto l3
 						}
 						t4 := int32(load32(mem, uint64(uint32(v0))+2352))
-						m.Mfn2599(t4)
+						m.Mfn2629(t4)
 						mem = m.Mmemory
 					}
 				l3:
@@ -60676,7 +61749,7 @@ func (m *Module) Mfn2601(v0 int32) {
 					v1 = v0 + int32(2356)
 					goto l5
 				case 3:
-					m.Mfn2598(v0 + int32(8))
+					m.Mfn2628(v0 + int32(8))
 					mem = m.Mmemory
 					t8 := int32(load32(mem, uint64(uint32(v0))+2352))
 					v1 = t8
@@ -60689,7 +61762,7 @@ func (m *Module) Mfn2601(v0 int32) {
 							goto l6
 						}
 						t11 := int32(load32(mem, uint64(uint32(v0))+2352))
-						m.Mfn2599(t11)
+						m.Mfn2629(t11)
 						mem = m.Mmemory
 					}
 				l6:
@@ -60707,21 +61780,21 @@ func (m *Module) Mfn2601(v0 int32) {
 			}
 		l5:
 			t15 := int32(load32(mem, uint64(uint32(v1))))
-			m.Mfn2600(t15)
+			m.Mfn2630(t15)
 			mem = m.Mmemory
 		}
 	l4:
 		v1 = v0 + int32(2364)
 		t16 := int32(load32(mem, uint64(uint32(v1))))
 		t17 := int32(load32(mem, uint64(uint32(v0+int32(2368)))))
-		m.Mfn700(t16, t17)
+		m.Mfn712(t16, t17)
 		mem = m.Mmemory
 		t18 := int32(load32(mem, uint64(uint32(v0))+2360))
 		t19 := int32(load32(mem, uint64(uint32(v1))))
 		m.Mfn41(t18, t19, int32(4), int32(4))
 	}
 }
-func (m *Module) Mfn2603(v0 int32) int32 {
+func (m *Module) Mfn2633(v0 int32) int32 {
 	var v1, v2, v3, v4 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))+16))
@@ -60785,7 +61858,7 @@ l0:
 	}
 	return p11
 }
-func (m *Module) Mfn2602(v0 int32) {
+func (m *Module) Mfn2632(v0 int32) {
 	var v1 int32
 	v1 = v0 + int32(4)
 	mem := m.Mmemory
@@ -60800,9 +61873,9 @@ func (m *Module) Mfn2602(v0 int32) {
 		return
 	}
 l0:
-	m.Mfn307(v1)
+	m.Mfn309(v1)
 }
-func (m *Module) Mfn2604(v0 int32) {
+func (m *Module) Mfn2634(v0 int32) {
 	var v1 int32
 	mem := m.Mmemory
 	{
@@ -60834,7 +61907,7 @@ l1:
 		if t7 == int32(-2) {
 			goto l2
 		}
-		m.Mfn2602(v0 + int32(28))
+		m.Mfn2632(v0 + int32(28))
 		mem = m.Mmemory
 	}
 l2:
@@ -60852,9 +61925,9 @@ l2:
 		m.Mfn10(v0, int32(40), int32(4))
 	}
 }
-func (m *Module) Mfn2605(v0 int32) {
+func (m *Module) Mfn2635(v0 int32) {
 	var v1 int32
-	m.Mfn1000(v0+int32(8), int32(1))
+	m.Mfn1011(v0+int32(8), int32(1))
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
 	t1 := v0
@@ -60863,9 +61936,9 @@ func (m *Module) Mfn2605(v0 int32) {
 	if v1 != int32(1) {
 		return
 	}
-	m.Mfn1001(v0)
+	m.Mfn1012(v0)
 }
-func (m *Module) Mfn2588(v0 int32) {
+func (m *Module) Mfn2618(v0 int32) {
 	var v1, v2 int32
 	mem := m.Mmemory
 	{
@@ -60876,7 +61949,7 @@ func (m *Module) Mfn2588(v0 int32) {
 				default:
 					return
 				case 0:
-					m.Mfn2601(v0 + int32(8))
+					m.Mfn2631(v0 + int32(8))
 					mem = m.Mmemory
 					t1 := int32(load32(mem, uint64(uint32(v0))+4760))
 					v1 = t1
@@ -60890,7 +61963,7 @@ func (m *Module) Mfn2588(v0 int32) {
 					v1 = v0 + int32(4760)
 					goto l4
 				case 3:
-					m.Mfn2601(v0 + int32(2384))
+					m.Mfn2631(v0 + int32(2384))
 					mem = m.Mmemory
 					t4 := int32(load32(mem, uint64(uint32(v0))+4760))
 					v1 = t4
@@ -60906,7 +61979,7 @@ func (m *Module) Mfn2588(v0 int32) {
 			}
 		l4:
 			t7 := int32(load32(mem, uint64(uint32(v1))))
-			m.Mfn2600(t7)
+			m.Mfn2630(t7)
 			mem = m.Mmemory
 		}
 	l3:
@@ -60916,7 +61989,7 @@ func (m *Module) Mfn2588(v0 int32) {
 			if v1 == 0 {
 				goto l5
 			}
-			_ = m.Mfn2603(v1 + int32(8))
+			_ = m.Mfn2633(v1 + int32(8))
 			mem = m.Mmemory
 			t10 := int32(load32(mem, uint64(uint32(v1))))
 			t11 := v1
@@ -60925,42 +61998,42 @@ func (m *Module) Mfn2588(v0 int32) {
 			if v2 != int32(1) {
 				goto l5
 			}
-			m.Mfn2604(v1)
+			m.Mfn2634(v1)
 			mem = m.Mmemory
 		}
 	l5:
 		t12 := int32(load32(mem, uint64(uint32(v0))+4764))
-		m.Mfn2605(t12)
+		m.Mfn2635(t12)
 		mem = m.Mmemory
 		t13 := int32(load32(mem, uint64(uint32(v0))))
-		m.Mfn1872(t13)
+		m.Mfn1899(t13)
 	}
 }
-func (m *Module) Mfn2589(v0 int32) {
+func (m *Module) Mfn2619(v0 int32) {
 	t0 := int32(m.Mmemory[uint64(uint32(v0))+9560])
 	switch t0 {
 	case 3:
 		v0 = v0 + int32(4776)
 		fallthrough
 	case 0:
-		m.Mfn2588(v0)
+		m.Mfn2618(v0)
 		fallthrough
 	default:
 	}
 }
-func (m *Module) Mfn2587(v0 int32) {
+func (m *Module) Mfn2617(v0 int32) {
 	t0 := int32(m.Mmemory[uint64(uint32(v0))+14344])
 	switch t0 {
 	case 0:
-		m.Mfn2588(v0)
+		m.Mfn2618(v0)
 		return
 	case 3:
-		m.Mfn2589(v0 + int32(4776))
+		m.Mfn2619(v0 + int32(4776))
 		fallthrough
 	default:
 	}
 }
-func (m *Module) Mfn2591(v0, v1 int32) {
+func (m *Module) Mfn2621(v0, v1 int32) {
 	var v2, v3, v4 int32
 	var v5 int64
 	var v6 int32
@@ -60998,7 +62071,7 @@ func (m *Module) Mfn2591(v0, v1 int32) {
 	l2:
 		t6 := int32(load32(mem, uint64(uint32(v1+int32(196)))))
 		t7 := int32(load32(mem, uint64(uint32(v1+int32(200)))))
-		m.Mfn275(v2, t6, t7)
+		m.Mfn276(v2, t6, t7)
 		mem = m.Mmemory
 		t8 := int64(load64(mem, uint64(uint32(v1))+168))
 		v5 = t8
@@ -61032,11 +62105,11 @@ l4:
 	m.Mg0 = v2 + int32(16)
 	return
 l0:
-	m.Mfn277(v2+int32(15), int32(154268), int32(587316), int32(587348))
+	m.Mfn278(v2+int32(15), int32(154495), int32(587828), int32(587860))
 l3:
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn2592() int32 {
+func (m *Module) Mfn2622() int32 {
 	var v0 int32
 	{
 		t0 := m.Mfn32(int32(232))
@@ -61066,11 +62139,11 @@ func (m *Module) Mfn2592() int32 {
 			store64(mem, uint64(uint32(v0)), uint64(0x100000001))
 			return v0
 		}
-		m.Mfn154(int32(8), int32(232))
+		m.Mfn155(int32(8), int32(232))
 		panic("wasm2go: unreachable")
 	}
 }
-func (m *Module) Mfn2727(v0, v1, v2, v3 int32) int32 {
+func (m *Module) Mfn2757(v0, v1, v2, v3 int32) int32 {
 	var v4, v5, v6, v7 int32
 	{
 		if uint32(v3) < uint32(8) {
@@ -61083,11 +62156,11 @@ func (m *Module) Mfn2727(v0, v1, v2, v3 int32) int32 {
 		t2 := t1 + v4
 		t3 := v0
 		v5 = v3 * int32(84)
-		t4 := m.Mfn2727(t0, t2, t3+v5, v3)
+		t4 := m.Mfn2757(t0, t2, t3+v5, v3)
 		v0 = t4
-		t5 := m.Mfn2727(v1, v1+v4, v1+v5, v3)
+		t5 := m.Mfn2757(v1, v1+v4, v1+v5, v3)
 		v1 = t5
-		t6 := m.Mfn2727(v2, v2+v4, v2+v5, v3)
+		t6 := m.Mfn2757(v2, v2+v4, v2+v5, v3)
 		v2 = t6
 	}
 l0:
@@ -61280,7 +62353,7 @@ l0:
 l11:
 	return v0
 }
-func (m *Module) Mfn2728(v0, v1 int32) {
+func (m *Module) Mfn2758(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7 int32
 	mem := m.Mmemory
 	t0 := int32(load32(mem, uint64(uint32(v0))))
@@ -61629,7 +62702,7 @@ l26:
 	t68 := int32(load32(mem, uint64(uint32(v3))+8))
 	store32(mem, uint64(uint32(v1))+44, uint32(t68))
 }
-func (m *Module) Mfn2730(v0, v1, v2 int32) {
+func (m *Module) Mfn2760(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7, v8, v9, v10, v11 int32
 	t0 := v2
 	v3 = v1*int32(12) + int32(-12)
@@ -61810,15 +62883,15 @@ l15:
 	}
 	return
 l16:
-	m.Mfn567()
+	m.Mfn580()
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn2729(v0, v1, v2 int32) {
-	m.Mfn2728(v0, v2)
-	m.Mfn2728(v0+int32(48), v2+int32(48))
-	m.Mfn2730(v2, int32(8), v1)
+func (m *Module) Mfn2759(v0, v1, v2 int32) {
+	m.Mfn2758(v0, v2)
+	m.Mfn2758(v0+int32(48), v2+int32(48))
+	m.Mfn2760(v2, int32(8), v1)
 }
-func (m *Module) Mfn2594(v0, v1 int32) {
+func (m *Module) Mfn2624(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7 int32
 	v2 = v1 + int32(-12)
 	mem := m.Mmemory
@@ -61955,7 +63028,7 @@ func (m *Module) Mfn2594(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) Mfn2726(v0, v1, v2, v3, v4, v5 int32) {
+func (m *Module) Mfn2756(v0, v1, v2, v3, v4, v5 int32) {
 	var v6, v7, v8, v9, v10, v11, v12, v13, v14, v15, v16, v17, v18 int32
 	t0 := m.Mg0
 	v6 = t0 - int32(16)
@@ -61969,7 +63042,7 @@ func (m *Module) Mfn2726(v0, v1, v2, v3, v4, v5 int32) {
 				if v4 != 0 {
 					goto l2
 				}
-				m.Mfn2725(v0, v1, v2, v3, int32(1))
+				m.Mfn2755(v0, v1, v2, v3, int32(1))
 				mem = m.Mmemory
 				goto l3
 			l2:
@@ -61982,7 +63055,7 @@ func (m *Module) Mfn2726(v0, v1, v2, v3, v4, v5 int32) {
 						if uint32(v1) < uint32(64) {
 							goto l4
 						}
-						t2 := m.Mfn2727(v0, v10, v7, v9)
+						t2 := m.Mfn2757(v0, v10, v7, v9)
 						mem = m.Mmemory
 						v11 = t2
 						goto l5
@@ -62657,11 +63730,11 @@ func (m *Module) Mfn2726(v0, v1, v2, v3, v4, v5 int32) {
 								goto l26
 							}
 							if uint32(v1) < uint32(v7) {
-								m.Mfn192(int32(583056), int32(19), int32(583008))
+								m.Mfn193(int32(583568), int32(19), int32(583520))
 								mem = m.Mmemory
 								goto l29
 							}
-							m.Mfn2726(v0+v13, v14, v2, v3, v4, v6)
+							m.Mfn2756(v0+v13, v14, v2, v3, v4, v6)
 							mem = m.Mmemory
 							v1 = v7
 							if uint32(v7) < uint32(33) {
@@ -63130,7 +64203,7 @@ func (m *Module) Mfn2726(v0, v1, v2, v3, v4, v5 int32) {
 				goto l75
 			l122:
 			}
-			m.Mfn16(v10, v1, v1, int32(583024))
+			m.Mfn16(v10, v1, v1, int32(583536))
 			mem = m.Mmemory
 			panic("wasm2go: unreachable")
 		}
@@ -63150,11 +64223,11 @@ func (m *Module) Mfn2726(v0, v1, v2, v3, v4, v5 int32) {
 					t188 := v0
 					t189 := v2
 					v10 = v2 + v7*int32(12)
-					m.Mfn2729(t188, t189, v10)
+					m.Mfn2759(t188, t189, v10)
 					mem = m.Mmemory
 					t190 := v0
 					v9 = v14 * int32(12)
-					m.Mfn2729(t190+v9, v2+v9, v10+int32(96))
+					m.Mfn2759(t190+v9, v2+v9, v10+int32(96))
 					mem = m.Mmemory
 					v18 = int32(8)
 					goto l125
@@ -63166,9 +64239,9 @@ func (m *Module) Mfn2726(v0, v1, v2, v3, v4, v5 int32) {
 				if uint32(v7) <= uint32(7) {
 					goto l124
 				}
-				m.Mfn2728(v0, v2)
+				m.Mfn2758(v0, v2)
 				mem = m.Mmemory
-				m.Mfn2728(v9, v10)
+				m.Mfn2758(v9, v10)
 				mem = m.Mmemory
 				v18 = int32(4)
 				goto l125
@@ -63223,7 +64296,7 @@ func (m *Module) Mfn2726(v0, v1, v2, v3, v4, v5 int32) {
 				store32(mem, uint64(uint32(v10))+8, uint32(t202))
 				t203 := int64(load64(mem, uint64(uint32(v9))))
 				store64(mem, uint64(uint32(v10)), uint64(t203))
-				m.Mfn2594(v11, v10)
+				m.Mfn2624(v11, v10)
 				mem = m.Mmemory
 				v9 = v9 + int32(12)
 				v10 = v10 + int32(12)
@@ -63238,7 +64311,7 @@ func (m *Module) Mfn2726(v0, v1, v2, v3, v4, v5 int32) {
 		if v13&int32(1) == 0 {
 			goto l128
 		}
-		m.Mfn2730(v2, v7, v0)
+		m.Mfn2760(v2, v7, v0)
 	}
 l3:
 	m.Mg0 = v6 + int32(16)
@@ -63246,7 +64319,7 @@ l3:
 l29:
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn2725(v0, v1, v2, v3, v4 int32) {
+func (m *Module) Mfn2755(v0, v1, v2, v3, v4 int32) {
 	var v5 int32
 	var v6, v7 int64
 	var v8, v9, v10, v11, v12, v13, v14, v15, v16, v17, v18, v19, v20, v21, v22, v23, v24, v25, v26 int32
@@ -63545,7 +64618,7 @@ l60:
 				p37 = v19
 			}
 			v8 = p37
-			m.Mfn2726(t38, v8, v2, v3, int32(0), int32(0))
+			m.Mfn2756(t38, v8, v2, v3, int32(0), int32(0))
 			mem = m.Mmemory
 			v15 = v8<<1 | int32(1)
 		}
@@ -63595,13 +64668,13 @@ l2:
 				goto l32
 			}
 		l31:
-			m.Mfn2726(v13, v20, v2, v3, int32(bits.LeadingZeros32(uint32(v20|int32(1))))<<1^int32(62), int32(0))
+			m.Mfn2756(v13, v20, v2, v3, int32(bits.LeadingZeros32(uint32(v20|int32(1))))<<1^int32(62), int32(0))
 			mem = m.Mmemory
 		l32:
 			if v11&int32(1) != 0 {
 				goto l34
 			}
-			m.Mfn2726(v13+v20*int32(12), v17, v2, v3, int32(bits.LeadingZeros32(uint32(v17|int32(1))))<<1^int32(62), int32(0))
+			m.Mfn2756(v13+v20*int32(12), v17, v2, v3, int32(bits.LeadingZeros32(uint32(v17|int32(1))))<<1^int32(62), int32(0))
 			mem = m.Mmemory
 		l34:
 			{
@@ -63827,11 +64900,11 @@ l59:
 	if v11&int32(1) != 0 {
 		goto l61
 	}
-	m.Mfn2726(v0, v1, v2, v3, int32(bits.LeadingZeros32(uint32(v1|int32(1))))<<1^int32(62), int32(0))
+	m.Mfn2756(v0, v1, v2, v3, int32(bits.LeadingZeros32(uint32(v1|int32(1))))<<1^int32(62), int32(0))
 l61:
 	m.Mg0 = v5 + int32(336)
 }
-func (m *Module) Mfn2593(v0, v1 int32) {
+func (m *Module) Mfn2623(v0, v1 int32) {
 	var v2, v3, v4, v5 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(4096)
@@ -63858,7 +64931,7 @@ func (m *Module) Mfn2593(v0, v1 int32) {
 				if uint32(v1) < uint32(65) {
 					p8 = 1
 				}
-				m.Mfn2725(t5, t6, t7, int32(341), p8)
+				m.Mfn2755(t5, t6, t7, int32(341), p8)
 				goto l5
 			}
 			v5 = v4 * int32(12)
@@ -63896,13 +64969,13 @@ func (m *Module) Mfn2593(v0, v1 int32) {
 		if uint32(v1) < uint32(65) {
 			p13 = 1
 		}
-		m.Mfn2725(t9, t10, t11, t12, p13)
+		m.Mfn2755(t9, t10, t11, t12, p13)
 		m.Mfn41(v4, v3, int32(4), int32(12))
 	}
 l5:
 	m.Mg0 = v2 + int32(4096)
 }
-func (m *Module) Mfn2647(v0 int32, v1 int64, v2 int32, v3 int64, v4 int32) {
+func (m *Module) Mfn2677(v0 int32, v1 int64, v2 int32, v3 int64, v4 int32) {
 	var v5 int64
 	var v6 int32
 	v5 = int64(3)
@@ -63981,7 +65054,7 @@ l2:
 	store32(mem, uint64(uint32(v0))+8, uint32(v6))
 	store64(mem, uint64(uint32(v0)), uint64(v3))
 }
-func (m *Module) Mfn2631(v0 int32, v1 int64, v2 int32) int32 {
+func (m *Module) Mfn2661(v0 int32, v1 int64, v2 int32) int32 {
 	var v3, v4, v5 int32
 	var v6, v7, v8 int64
 	t0 := m.Mg0
@@ -64003,16 +65076,16 @@ func (m *Module) Mfn2631(v0 int32, v1 int64, v2 int32) int32 {
 		if v5&int32(255) == int32(2) {
 			goto l0
 		}
-		t4 := m.Mfn706()
+		t4 := m.Mfn718()
 		mem = m.Mmemory
 		v6 = t4
 		t5 := int64(load64(mem, uint64(uint32(v0))+168))
 		v7 = t5
 		t6 := int64(load64(mem, uint64(uint32(v0))))
-		m.Mfn2647(v3+int32(16), t6, v5, v1, v2)
+		m.Mfn2677(v3+int32(16), t6, v5, v1, v2)
 		mem = m.Mmemory
 		t7 := int64(load64(mem, uint64(uint32(v3))+16))
-		m.Mfn3900(v3, t7, int64(0), int64(1000000000), int64(0))
+		m.Mfn3933(v3, t7, int64(0), int64(1000000000), int64(0))
 		mem = m.Mmemory
 		t8 := int64(load64(mem, uint64(uint32(v3))))
 		t9 := v6
@@ -64045,7 +65118,7 @@ l0:
 	m.Mg0 = v3 + int32(32)
 	return v4
 }
-func (m *Module) Mfn2650(v0, v1, v2 int32) int32 {
+func (m *Module) Mfn2680(v0, v1, v2 int32) int32 {
 	var v3, v4, v5 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(48)
@@ -64084,7 +65157,7 @@ func (m *Module) Mfn2650(v0, v1, v2 int32) int32 {
 		store32(mem, uint64(uint32(v3))+24, uint32(v5))
 		store32(mem, uint64(uint32(v3))+16, uint32(v5))
 		store32(mem, uint64(uint32(v3))+12, uint32(v0+int32(4)))
-		m.Mfn798(v3, v3+int32(8))
+		m.Mfn810(v3, v3+int32(8))
 		mem = m.Mmemory
 		t6 := int32(load32(mem, uint64(uint32(v3))))
 		v0 = t6
@@ -64095,7 +65168,7 @@ func (m *Module) Mfn2650(v0, v1, v2 int32) int32 {
 		if t7 != v2 {
 			goto l0
 		}
-		t8 := m.Mfn3893(v0, v1, v2)
+		t8 := m.Mfn3925(v0, v1, v2)
 		var p9 int32
 		if t8 == 0 {
 			p9 = 1
@@ -64106,7 +65179,7 @@ l0:
 	m.Mg0 = v3 + int32(48)
 	return v4
 }
-func (m *Module) Mfn2652(v0, v1, v2 int32) {
+func (m *Module) Mfn2682(v0, v1, v2 int32) {
 	var v3 int32
 	t0 := m.Mg0
 	v3 = t0 - int32(48)
@@ -64126,7 +65199,7 @@ func (m *Module) Mfn2652(v0, v1, v2 int32) {
 			store32(mem, uint64(uint32(v3))+24, uint32(v1+int32(4)))
 			store32(mem, uint64(uint32(v3))+44, uint32(0))
 			store64(mem, uint64(uint32(v3))+36, uint64(0x100000000))
-			m.Mfn2397(v3+int32(36), v3+int32(24))
+			m.Mfn2427(v3+int32(36), v3+int32(24))
 			mem = m.Mmemory
 			t2 := int32(load32(mem, uint64(uint32(v3))+44))
 			store32(mem, uint64(uint32(v0))+8, uint32(t2))
@@ -64135,7 +65208,7 @@ func (m *Module) Mfn2652(v0, v1, v2 int32) {
 			goto l1
 		}
 	l0:
-		m.Mfn990(v3+int32(12), v1, v2)
+		m.Mfn1001(v3+int32(12), v1, v2)
 		mem = m.Mmemory
 		t4 := int32(load32(mem, uint64(uint32(v3))+20))
 		v1 = t4
@@ -64146,7 +65219,7 @@ func (m *Module) Mfn2652(v0, v1, v2 int32) {
 		store32(mem, uint64(uint32(v3))+24, uint32(v2))
 		store32(mem, uint64(uint32(v3))+44, uint32(0))
 		store64(mem, uint64(uint32(v3))+36, uint64(0x100000000))
-		m.Mfn2397(v3+int32(36), v3+int32(24))
+		m.Mfn2427(v3+int32(36), v3+int32(24))
 		mem = m.Mmemory
 		t6 := int32(load32(mem, uint64(uint32(v3))+44))
 		store32(mem, uint64(uint32(v0))+8, uint32(t6))
@@ -64158,7 +65231,7 @@ func (m *Module) Mfn2652(v0, v1, v2 int32) {
 l1:
 	m.Mg0 = v3 + int32(48)
 }
-func (m *Module) Mfn2653(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn2683(v0, v1, v2, v3 int32) {
 	var v4 int32
 	var v5, v6 int64
 	var v7 int32
@@ -64312,7 +65385,7 @@ l1:
 			goto l7
 		l9:
 			if v8 == int64(-1) {
-				m.Mfn373(int32(457264), int32(25), int32(457292))
+				m.Mfn385(int32(457800), int32(25), int32(457828))
 				panic("wasm2go: unreachable")
 			}
 			v1 = v1 + int32(-1000000000)
@@ -64350,10 +65423,10 @@ l4:
 	store64(mem, uint64(uint32(v0)), uint64(v5))
 	return
 l5:
-	m.Mfn373(int32(572333), int32(30), int32(0x8bbcc))
+	m.Mfn385(int32(572837), int32(30), int32(572868))
 	panic("wasm2go: unreachable")
 }
-func (m *Module) Mfn2651(v0, v1 int32) int32 {
+func (m *Module) Mfn2681(v0, v1 int32) int32 {
 	var v2, v3 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -64369,7 +65442,7 @@ func (m *Module) Mfn2651(v0, v1 int32) int32 {
 		if t2 == 0 {
 			goto l0
 		}
-		m.Mfn2653(v2, v0, int32(0), v1)
+		m.Mfn2683(v2, v0, int32(0), v1)
 		mem = m.Mmemory
 		t3 := int64(load64(mem, uint64(uint32(v2))))
 		t4 := int32(load32(mem, uint64(uint32(v2))+8))
@@ -64387,7 +65460,7 @@ l0:
 	m.Mg0 = v2 + int32(16)
 	return v3
 }
-func (m *Module) Mfn2632(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn2662(v0, v1, v2, v3 int32) {
 	var v4, v5, v6, v7, v8, v9, v10 int32
 	var v11, v12 int64
 	var v13, v14, v15, v16 int32
@@ -64411,7 +65484,7 @@ func (m *Module) Mfn2632(v0, v1, v2, v3 int32) {
 					store32(mem, uint64(uint32(v0))+16, uint32(1000000004))
 					goto l8
 				}
-				m.Mfn989(v4+int32(20), v3+int32(40))
+				m.Mfn1000(v4+int32(20), v3+int32(40))
 				mem = m.Mmemory
 				v6 = int32(1000000000)
 				v7 = v5 + int32(8)
@@ -64421,7 +65494,7 @@ func (m *Module) Mfn2632(v0, v1, v2, v3 int32) {
 				t4 := int32(load32(mem, uint64(uint32(v4))+28))
 				t5 := v8
 				v9 = t4
-				t6 := m.Mfn2650(t3, t5, v9)
+				t6 := m.Mfn2680(t3, t5, v9)
 				mem = m.Mmemory
 				if t6 != 0 {
 					goto l1
@@ -64445,7 +65518,7 @@ func (m *Module) Mfn2632(v0, v1, v2, v3 int32) {
 							goto l3
 						}
 						t27 := int32(load32(mem, uint64(uint32(v5))+56))
-						m.Mfn2652(v4+int32(32), t27, v6)
+						m.Mfn2682(v4+int32(32), t27, v6)
 						mem = m.Mmemory
 						{
 							{
@@ -64463,7 +65536,7 @@ func (m *Module) Mfn2632(v0, v1, v2, v3 int32) {
 							l4:
 								t31 := int32(load32(mem, uint64(uint32(v4))+36))
 								v3 = t31
-								t32 := m.Mfn3893(v3, v10+int32(8), v6)
+								t32 := m.Mfn3925(v3, v10+int32(8), v6)
 								mem = m.Mmemory
 								if t32 == 0 {
 									t34 := int32(load32(mem, uint64(uint32(v4))+32))
@@ -64480,13 +65553,13 @@ func (m *Module) Mfn2632(v0, v1, v2, v3 int32) {
 							goto l3
 						}
 					}
-					m.Mfn989(v4+int32(32), v10+int32(8))
+					m.Mfn1000(v4+int32(32), v10+int32(8))
 					mem = m.Mmemory
 					t8 := int32(load32(mem, uint64(uint32(v4))+36))
 					t9 := v7
 					v3 = t8
 					t10 := int32(load32(mem, uint64(uint32(v4))+40))
-					t11 := m.Mfn2650(t9, v3, t10)
+					t11 := m.Mfn2680(t9, v3, t10)
 					mem = m.Mmemory
 					v9 = t11
 					t12 := int32(load32(mem, uint64(uint32(v4))+32))
@@ -64501,12 +65574,12 @@ func (m *Module) Mfn2632(v0, v1, v2, v3 int32) {
 					if t13 != t14 {
 						goto l1
 					}
-					t15 := m.Mfn706()
+					t15 := m.Mfn718()
 					mem = m.Mmemory
 					v11 = t15
 					t16 := int64(load64(mem, uint64(uint32(v2))))
 					v12 = t16
-					m.Mfn2398(v4+int32(64), v1)
+					m.Mfn2428(v4+int32(64), v1)
 					mem = m.Mmemory
 					t17 := int32(load32(mem, uint64(uint32(v4))+72))
 					store32(mem, uint64(uint32(v4))+56, uint32(t17))
@@ -64523,7 +65596,7 @@ func (m *Module) Mfn2632(v0, v1, v2, v3 int32) {
 					v12 = t21
 					store64(mem, uint64(uint32(t19))+32, uint64(v12))
 					store32(mem, uint64(uint32(v4))+40, uint32(v11-v12*int64(1000000000)))
-					t22 := m.Mfn2651(v7, v4+int32(32))
+					t22 := m.Mfn2681(v7, v4+int32(32))
 					mem = m.Mmemory
 					p23 := int32(1000000004)
 					if t22 != 0 {
@@ -64540,7 +65613,7 @@ func (m *Module) Mfn2632(v0, v1, v2, v3 int32) {
 			t38 := int32(load32(mem, uint64(uint32(v5+int32(200)))))
 			t39 := v13
 			v3 = t38
-			m.Mfn2439(t37, t39, v3, v8, v9)
+			m.Mfn2469(t37, t39, v3, v8, v9)
 			mem = m.Mmemory
 			{
 				t40 := int32(load32(mem, uint64(uint32(v4))+12))
@@ -64555,11 +65628,11 @@ func (m *Module) Mfn2632(v0, v1, v2, v3 int32) {
 				}
 				v16 = p44
 				if uint32(v16) > uint32(v3) {
-					m.Mfn16(int32(0), v16, v3, int32(459432))
+					m.Mfn16(int32(0), v16, v3, int32(459968))
 					mem = m.Mmemory
 					panic("wasm2go: unreachable")
 				}
-				t45 := m.Mfn706()
+				t45 := m.Mfn718()
 				mem = m.Mmemory
 				v17 = t45
 				t46 := int64(load64(mem, uint64(uint32(v2))))
@@ -64615,7 +65688,7 @@ func (m *Module) Mfn2632(v0, v1, v2, v3 int32) {
 									if uint32(v9) < uint32(v2) {
 										p55 = v9
 									}
-									t58 := m.Mfn3893(t56, t57, p55)
+									t58 := m.Mfn3925(t56, t57, p55)
 									mem = m.Mmemory
 									v25 = t58
 									p59 := v9 - v2
@@ -64665,9 +65738,9 @@ func (m *Module) Mfn2632(v0, v1, v2, v3 int32) {
 					}
 				}
 			l10:
-				_ = m.Mfn706()
+				_ = m.Mfn718()
 				mem = m.Mmemory
-				m.Mfn2398(v4+int32(64), v1)
+				m.Mfn2428(v4+int32(64), v1)
 				mem = m.Mmemory
 				t66 := int32(load32(mem, uint64(uint32(v4))+72))
 				store32(mem, uint64(uint32(v4))+56, uint32(t66))
@@ -64684,7 +65757,7 @@ func (m *Module) Mfn2632(v0, v1, v2, v3 int32) {
 				v12 = t70
 				store64(mem, uint64(uint32(t68))+32, uint64(v12))
 				store32(mem, uint64(uint32(v4))+40, uint32(v11-v12*int64(1000000000)))
-				m.Mfn2653(v4+int32(64), v7, v16, v4+int32(32))
+				m.Mfn2683(v4+int32(64), v7, v16, v4+int32(32))
 				mem = m.Mmemory
 				t71 := int32(load32(mem, uint64(uint32(v4))+72))
 				v2 = t71
@@ -64737,7 +65810,7 @@ func (m *Module) Mfn2632(v0, v1, v2, v3 int32) {
 				goto l8
 			}
 		l21:
-			m.Mfn182(v14, v3, int32(459448))
+			m.Mfn183(v14, v3, int32(459984))
 			mem = m.Mmemory
 		l22:
 			panic("wasm2go: unreachable")
@@ -64750,7 +65823,7 @@ func (m *Module) Mfn2632(v0, v1, v2, v3 int32) {
 l8:
 	m.Mg0 = v4 + int32(80)
 }
-func (m *Module) Mfn2633(v0, v1 int32) {
+func (m *Module) Mfn2663(v0, v1 int32) {
 	var v2, v3 int32
 	var v4, v5 int64
 	t0 := m.Mg0
@@ -64762,7 +65835,7 @@ func (m *Module) Mfn2633(v0, v1 int32) {
 	mem[uint64(uint32(v1))+40] = byte(i32(1))
 	mem[uint64(uint32(v2))+15] = byte(v3)
 	if v3 == int32(1) {
-		m.Mfn277(v2+int32(15), int32(154268), int32(587316), int32(587348))
+		m.Mfn278(v2+int32(15), int32(154495), int32(587828), int32(587860))
 		panic("wasm2go: unreachable")
 	}
 	{
@@ -64778,7 +65851,7 @@ func (m *Module) Mfn2633(v0, v1 int32) {
 	l1:
 		t3 := int64(load64(mem, uint64(uint32(v1))+56))
 		v4 = t3
-		t4 := m.Mfn706()
+		t4 := m.Mfn718()
 		mem = m.Mmemory
 		v5 = t4
 		v4 = v5 - v4
@@ -64798,7 +65871,7 @@ l2:
 	mem[uint64(uint32(v1))+40] = byte(i32(0))
 	m.Mg0 = v2 + int32(16)
 }
-func (m *Module) Mfn2643(v0, v1, v2, v3, v4 int32) {
+func (m *Module) Mfn2673(v0, v1, v2, v3, v4 int32) {
 	var v5 int32
 	v5 = int32(0)
 	mem := m.Mmemory
@@ -64852,7 +65925,7 @@ l2:
 	}
 	mem[uint64(uint32(t4))+68] = byte(p5)
 }
-func (m *Module) Mfn2700(v0, v1 int32) {
+func (m *Module) Mfn2730(v0, v1 int32) {
 	var v2, v3, v4 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(32)
@@ -64888,7 +65961,7 @@ func (m *Module) Mfn2700(v0, v1 int32) {
 			}
 		}
 	l0:
-		m.Mfn285(v2, int32(58), v3, v4)
+		m.Mfn287(v2, int32(58), v3, v4)
 		mem = m.Mmemory
 		t5 := int32(load32(mem, uint64(uint32(v2))))
 		if t5&int32(1) == 0 {
@@ -64900,7 +65973,7 @@ l2:
 	store32(mem, uint64(uint32(v2))+20, uint32(12))
 	store32(mem, uint64(uint32(v2))+24, uint32(v2+int32(12)))
 	store32(mem, uint64(uint32(v2))+16, uint32(v2+int32(8)))
-	m.Mfn165(v0, int32(131371), v2+int32(16))
+	m.Mfn166(v0, int32(131371), v2+int32(16))
 	mem = m.Mmemory
 	goto l4
 l1:
@@ -64908,46 +65981,46 @@ l1:
 	store32(mem, uint64(uint32(v2))+20, uint32(12))
 	store32(mem, uint64(uint32(v2))+24, uint32(v2+int32(12)))
 	store32(mem, uint64(uint32(v2))+16, uint32(v2+int32(8)))
-	m.Mfn165(v0, int32(131440), v2+int32(16))
+	m.Mfn166(v0, int32(131440), v2+int32(16))
 l4:
 	m.Mg0 = v2 + int32(32)
 }
-func (m *Module) Mfn2694(v0, v1 int32) {
+func (m *Module) Mfn2724(v0, v1 int32) {
 	var v2 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(32)
 	m.Mg0 = v2
-	m.Mfn2700(v2+int32(12), v1)
+	m.Mfn2730(v2+int32(12), v1)
 	mem := m.Mmemory
 	store32(mem, uint64(uint32(v2))+28, uint32(7))
 	store32(mem, uint64(uint32(v2))+24, uint32(v2+int32(12)))
-	m.Mfn165(v0, int32(132441), v2+int32(24))
+	m.Mfn166(v0, int32(132441), v2+int32(24))
 	mem = m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v2))+12))
 	t2 := int32(load32(mem, uint64(uint32(v2))+16))
 	m.Mfn41(t1, t2, int32(1), int32(1))
 	m.Mg0 = v2 + int32(32)
 }
-func (m *Module) Mfn2681(v0 int32) int32 {
+func (m *Module) Mfn2711(v0 int32) int32 {
 	var v1 int32
 	t0 := m.Mg0
 	v1 = t0 - int32(32)
 	m.Mg0 = v1
-	m.Mfn2694(v1+int32(12), v0+int32(8))
+	m.Mfn2724(v1+int32(12), v0+int32(8))
 	mem := m.Mmemory
 	store32(mem, uint64(uint32(v1))+28, uint32(7))
 	store32(mem, uint64(uint32(v1))+24, uint32(v1+int32(12)))
-	m.Mfn165(v1, int32(151027), v1+int32(24))
+	m.Mfn166(v1, int32(151254), v1+int32(24))
 	mem = m.Mmemory
 	t1 := int32(load32(mem, uint64(uint32(v1))+12))
 	t2 := int32(load32(mem, uint64(uint32(v1))+16))
 	m.Mfn41(t1, t2, int32(1), int32(1))
-	t3 := m.Mfn166(int32(5), v1, int32(292844), int32(61))
+	t3 := m.Mfn167(int32(5), v1, int32(293100), int32(61))
 	v0 = t3
 	m.Mg0 = v1 + int32(32)
 	return v0
 }
-func (m *Module) Mfn2699(v0, v1, v2 int32) {
+func (m *Module) Mfn2729(v0, v1, v2 int32) {
 	var v3, v4, v5 int32
 	var v6, v7, v8, v9 int64
 	var v10, v11 int32
@@ -64964,7 +66037,7 @@ func (m *Module) Mfn2699(v0, v1, v2 int32) {
 							t1 := int32(mem[uint64(uint32(v1))+312])
 							switch t1 {
 							case 1:
-								m.Mfn566(int32(301508))
+								m.Mfn579(int32(301764))
 								mem = m.Mmemory
 								panic("wasm2go: unreachable")
 							case 2:
@@ -64977,7 +66050,7 @@ func (m *Module) Mfn2699(v0, v1, v2 int32) {
 								t2 := int32(mem[uint64(uint32(v1))+300])
 								switch t2 {
 								case 1:
-									m.Mfn566(int32(301608))
+									m.Mfn579(int32(301864))
 									panic("wasm2go: unreachable")
 								case 2:
 									goto l2
@@ -64999,24 +66072,24 @@ func (m *Module) Mfn2699(v0, v1, v2 int32) {
 						v6 = t5
 						t6 := int32(load32(mem, uint64(uint32(v4))+212))
 						v4 = t6
-						t7 := m.Mfn706()
+						t7 := m.Mfn718()
 						mem = m.Mmemory
 						v7 = t7
 						t8 := int32(load32(mem, uint64(uint32(v1))+308))
 						t9 := v3
 						v5 = t8
 						t10 := int64(load64(mem, uint64(uint32(v5))))
-						m.Mfn3900(t9, t10, int64(0), int64(1000000000), int64(0))
+						m.Mfn3933(t9, t10, int64(0), int64(1000000000), int64(0))
 						mem = m.Mmemory
 						t11 := int64(load32(mem, uint64(uint32(v5))+8))
 						v8 = t11
 						t12 := int32(load32(mem, uint64(uint32(v4))+208))
 						t13 := int32(load32(mem, uint64(uint32(v4))+212))
-						m.Mfn275(v3+int32(336), t12, t13)
+						m.Mfn276(v3+int32(336), t12, t13)
 						mem = m.Mmemory
 						t14 := int32(load16(mem, uint64(uint32(v4))+216))
 						store16(mem, uint64(uint32(v3))+348, uint16(t14))
-						m.Mfn2694(v3+int32(52), v4+int32(8))
+						m.Mfn2724(v3+int32(52), v4+int32(8))
 						mem = m.Mmemory
 						mem[uint64(uint32(v3))+65] = byte(i32(0))
 						store32(mem, uint64(uint32(v3))+48, uint32(0))
@@ -65068,7 +66141,7 @@ func (m *Module) Mfn2699(v0, v1, v2 int32) {
 					memory_copy(mem, uint32(v10), uint32(v4), uint32(48))
 					t30 := int32(load32(mem, uint64(uint32(v1+int32(88)))))
 					t31 := int32(load32(mem, uint64(uint32(v1+int32(92)))))
-					m.Mfn275(v1+int32(288), t30, t31)
+					m.Mfn276(v1+int32(288), t30, t31)
 					mem = m.Mmemory
 					memory_copy(mem, uint32(v1+int32(104)), uint32(v10), uint32(48))
 					mem[uint64(uint32(v1))+280] = byte(i32(0))
@@ -65076,7 +66149,7 @@ func (m *Module) Mfn2699(v0, v1, v2 int32) {
 			l6:
 				t32 := v3 + int32(336)
 				v10 = v1 + int32(104)
-				m.Mfn888(t32, v10, v2)
+				m.Mfn899(t32, v10, v2)
 				mem = m.Mmemory
 				t33 := int32(load32(mem, uint64(uint32(v3))+336))
 				if t33 != 0 {
@@ -65089,7 +66162,7 @@ func (m *Module) Mfn2699(v0, v1, v2 int32) {
 				v11 = t34
 				t35 := int32(load32(mem, uint64(uint32(v3))+340))
 				v2 = t35
-				m.Mfn889(v10)
+				m.Mfn900(v10)
 				mem = m.Mmemory
 				if v2 == 0 {
 					goto l8
@@ -65101,7 +66174,7 @@ func (m *Module) Mfn2699(v0, v1, v2 int32) {
 				t38 := int64(load64(mem, uint64(uint32(v10))))
 				store64(mem, uint64(uint32(v3))+320, uint64(t38))
 				mem[uint64(uint32(v5))] = byte(i32(1))
-				m.Mfn2623(v4)
+				m.Mfn2653(v4)
 				mem = m.Mmemory
 				v4 = int32(0)
 				goto l9
@@ -65112,7 +66185,7 @@ func (m *Module) Mfn2699(v0, v1, v2 int32) {
 			m.Mfn41(t39, t40, int32(1), int32(1))
 			mem = m.Mmemory
 			mem[uint64(uint32(v1))+300] = byte(i32(1))
-			m.Mfn2623(v4)
+			m.Mfn2653(v4)
 			mem = m.Mmemory
 			t41 := int32(load32(mem, uint64(uint32(v1))+308))
 			v4 = t41
@@ -65121,10 +66194,10 @@ func (m *Module) Mfn2699(v0, v1, v2 int32) {
 			mem[uint64(uint32(v4))+40] = byte(i32(1))
 			mem[uint64(uint32(v3))+336] = byte(v5)
 			if v5 == int32(1) {
-				m.Mfn277(v3+int32(336), int32(154268), int32(587316), int32(587348))
+				m.Mfn278(v3+int32(336), int32(154495), int32(587828), int32(587860))
 				panic("wasm2go: unreachable")
 			}
-			t43 := m.Mfn706()
+			t43 := m.Mfn718()
 			mem = m.Mmemory
 			store64(mem, uint64(uint32(v4))+72, uint64(t43))
 			store64(mem, uint64(uint32(v4))+64, uint64(1))
@@ -65148,7 +66221,7 @@ l10:
 	mem[uint64(uint32(v1))+312] = byte(v4)
 	m.Mg0 = v3 + int32(352)
 }
-func (m *Module) Mfn2701(v0, v1 int32) {
+func (m *Module) Mfn2731(v0, v1 int32) {
 	var v2, v3, v4, v5, v6, v7 int32
 	mem := m.Mmemory
 	{
@@ -65263,7 +66336,7 @@ l0:
 l7:
 	mem[uint64(uint32(v0))] = byte(v5)
 }
-func (m *Module) Mfn2702(v0, v1, v2, v3 int32) {
+func (m *Module) Mfn2732(v0, v1, v2, v3 int32) {
 	var v4, v5, v6, v7, v8, v9, v10, v11, v12, v13, v14, v15, v16, v17, v18, v19, v20, v21, v22 int32
 	t0 := m.Mg0
 	v4 = t0 - int32(16)
@@ -65345,7 +66418,7 @@ func (m *Module) Mfn2702(v0, v1, v2, v3 int32) {
 						goto l6
 					default:
 						{
-							t18 := int32(mem[uint64(uint32(v3))+574640])
+							t18 := int32(mem[uint64(uint32(v3))+575152])
 							if t18 != 0 {
 								v18 = v7 - v9
 								if uint32(v18) < uint32(4) {
@@ -65364,7 +66437,7 @@ func (m *Module) Mfn2702(v0, v1, v2, v3 int32) {
 										}
 										v20 = v3 + int32(1)
 										t20 := int32(mem[uint64(uint32(v4+int32(8)+v3))])
-										t21 := int32(mem[uint64(uint32(t20))+574640])
+										t21 := int32(mem[uint64(uint32(t20))+575152])
 										if t21 != 0 {
 											goto l12
 										}
@@ -65389,7 +66462,7 @@ func (m *Module) Mfn2702(v0, v1, v2, v3 int32) {
 									}
 									v3 = v3 + int32(1)
 									t23 := int32(mem[uint64(uint32(v20))])
-									t24 := int32(mem[uint64(uint32(t23))+574640])
+									t24 := int32(mem[uint64(uint32(t23))+575152])
 									if t24 != 0 {
 										goto l16
 									}
@@ -65500,7 +66573,7 @@ func (m *Module) Mfn2702(v0, v1, v2, v3 int32) {
 								}
 								if v9 != int32(32) {
 									{
-										t33 := int32(mem[uint64(uint32(v9))+574384])
+										t33 := int32(mem[uint64(uint32(v9))+574896])
 										if t33 == int32(1) {
 										l61:
 											{
@@ -65522,7 +66595,7 @@ func (m *Module) Mfn2702(v0, v1, v2, v3 int32) {
 															{
 																v3 = v9
 																if v3 == int32(4) {
-																	m.Mfn9(int32(586628), int32(40), int32(574912))
+																	m.Mfn9(int32(587140), int32(40), int32(575424))
 																	mem = m.Mmemory
 																	panic("wasm2go: unreachable")
 																}
@@ -65544,7 +66617,7 @@ func (m *Module) Mfn2702(v0, v1, v2, v3 int32) {
 														v3 = v20 + int32(1)
 														t44 := int32(mem[uint64(uint32(v20))])
 														v9 = t44
-														t45 := int32(mem[uint64(uint32(v9))+574384])
+														t45 := int32(mem[uint64(uint32(v9))+574896])
 														if t45 == 0 {
 															store32(mem, uint64(uint32(v2))+8, uint32(v3))
 															v22 = int32(-1)
@@ -65798,7 +66871,7 @@ func (m *Module) Mfn2702(v0, v1, v2, v3 int32) {
 									goto l43
 								l83:
 									if uint32(v20) > uint32(v9) {
-										m.Mfn16(int32(0), v20, v9, int32(574896))
+										m.Mfn16(int32(0), v20, v9, int32(575408))
 										mem = m.Mmemory
 										panic("wasm2go: unreachable")
 									}
@@ -65968,7 +67041,7 @@ l6:
 	store32(mem, uint64(uint32(v1))+4, uint32(v5))
 	m.Mg0 = v4 + int32(16)
 }
-func (m *Module) Mfn2676(v0, v1, v2 int32) {
+func (m *Module) Mfn2706(v0, v1, v2 int32) {
 	var v3, v4, v5, v6 int32
 	var v7 int64
 	t0 := m.Mg0
@@ -65983,7 +67056,7 @@ func (m *Module) Mfn2676(v0, v1, v2 int32) {
 						t1 := int32(mem[uint64(uint32(v1))+32])
 						switch t1 {
 						case 1:
-							m.Mfn566(int32(301592))
+							m.Mfn579(int32(301848))
 							mem = m.Mmemory
 							panic("wasm2go: unreachable")
 						case 2:
@@ -65996,7 +67069,7 @@ func (m *Module) Mfn2676(v0, v1, v2 int32) {
 								t2 := int32(mem[uint64(uint32(v1))+28])
 								switch t2 {
 								case 1:
-									m.Mfn566(int32(309196))
+									m.Mfn579(int32(309708))
 									mem = m.Mmemory
 									panic("wasm2go: unreachable")
 								case 2:
@@ -66044,7 +67117,7 @@ func (m *Module) Mfn2676(v0, v1, v2 int32) {
 		l8:
 			t12 := int32(load32(mem, uint64(uint32(v6))))
 			t13 := int32(load32(mem, uint64(uint32(v6+int32(4)))))
-			m.Mfn849(v3+int32(4), t12, t13, v2, v5)
+			m.Mfn861(v3+int32(4), t12, t13, v2, v5)
 			mem = m.Mmemory
 			v6 = int32(1)
 			t14 := int32(load32(mem, uint64(uint32(v3))+4))
@@ -66083,7 +67156,7 @@ func (m *Module) Mfn2676(v0, v1, v2 int32) {
 			v5 = t21
 			t23 := int32(load32(mem, uint64(uint32(v5))+24))
 			t24 := int32(load32(mem, uint64(uint32(v5))+28))
-			t25 := m.Mfn850(t22, t23, t24)
+			t25 := m.Mfn862(t22, t23, t24)
 			mem = m.Mmemory
 			v5 = t25
 		}
@@ -66095,7 +67168,7 @@ l10:
 	store32(mem, uint64(uint32(v0))+4, uint32(v5))
 	m.Mg0 = v3 + int32(32)
 }
-func (m *Module) Mfn2706(v0, v1 int32) {
+func (m *Module) Mfn2736(v0, v1 int32) {
 	var v2, v3, v4, v5, v6 int32
 	v2 = int32(1)
 	mem := m.Mmemory
@@ -66128,7 +67201,7 @@ l1:
 	store16(mem, uint64(uint32(v0))+2, uint16(v6))
 	store16(mem, uint64(uint32(v0)), uint16(v2))
 }
-func (m *Module) Mfn2707(v0, v1 int32) {
+func (m *Module) Mfn2737(v0, v1 int32) {
 	var v2, v3, v4 int32
 	var v5 int64
 	var v6 int32
@@ -66139,14 +67212,14 @@ func (m *Module) Mfn2707(v0, v1 int32) {
 		v2 = t0
 		v3 = (v2 + int32(-1)) & int32(255)
 		if uint32(v3) >= uint32(12) {
-			m.Mfn9(int32(586628), int32(40), int32(574928))
+			m.Mfn9(int32(587140), int32(40), int32(575440))
 			panic("wasm2go: unreachable")
 		}
 		t1 := int32(load16(mem, uint64(uint32(v1))))
 		v4 = t1
 		v5 = int64(uint32(v4)) & int64(0xffff)
 		v6 = int32(1)
-		t2 := int64(load16(mem, uint64(uint32(v3<<1))+719968))
+		t2 := int64(load16(mem, uint64(uint32(v3<<1))+720496))
 		v7 = t2
 		t3 := int64(mem[uint64(uint32(v1))+5])
 		v8 = t3
@@ -66184,7 +67257,7 @@ func (m *Module) Mfn2707(v0, v1 int32) {
 		return
 	}
 }
-func (m *Module) Mfn2708(v0 int32, v1 int64, v2 int32) {
+func (m *Module) Mfn2738(v0 int32, v1 int64, v2 int32) {
 	var v3, v4 int32
 	var v5 int64
 	var v6, v7, v8 int32
@@ -66196,7 +67269,7 @@ func (m *Module) Mfn2708(v0 int32, v1 int64, v2 int32) {
 	mem := m.Mmemory
 	{
 		if uint64(v1) > uint64(0x3afff4417f) {
-			m.Mfn192(int32(574944), int32(59), int32(574976))
+			m.Mfn193(int32(575456), int32(59), int32(575488))
 			panic("wasm2go: unreachable")
 		}
 		store64(mem, uint64(uint32(v3))+88, uint64(29))
@@ -66298,7 +67371,7 @@ func (m *Module) Mfn2708(v0 int32, v1 int64, v2 int32) {
 		return
 	}
 }
-func (m *Module) Mfn2703(v0, v1, v2, v3, v4 int32) {
+func (m *Module) Mfn2733(v0, v1, v2, v3, v4 int32) {
 	var v5, v6, v7, v8, v9, v10, v11, v12 int32
 	var v13 int64
 	var v14 int32
@@ -66327,7 +67400,7 @@ l4:
 			if v2 == 0 {
 				t10 := int32(load32(mem, uint64(uint32(v1))+8))
 				t11 := int32(load32(mem, uint64(uint32(v1))+12))
-				m.Mfn524(v5+int32(48), t10, t11)
+				m.Mfn537(v5+int32(48), t10, t11)
 				mem = m.Mmemory
 				v8 = int32(-1)
 				t12 := int32(load32(mem, uint64(uint32(v5))+48))
@@ -66396,7 +67469,7 @@ l4:
 					}
 				}
 			l7:
-				m.Mfn957(v5+int32(24), v10, v1)
+				m.Mfn968(v5+int32(24), v10, v1)
 				mem = m.Mmemory
 				t21 := int32(load32(mem, uint64(uint32(v5))+24))
 				v2 = t21
@@ -66646,7 +67719,7 @@ l4:
 							}
 						}
 					l25:
-						m.Mfn2706(v5+int32(16), v2+int32(12))
+						m.Mfn2736(v5+int32(16), v2+int32(12))
 						mem = m.Mmemory
 						t67 := int32(load16(mem, uint64(uint32(v5))+16))
 						if t67&int32(1) != 0 {
@@ -67377,7 +68450,7 @@ l4:
 							v13 = int64(0xc000000000000)
 						}
 					l72:
-						m.Mfn2706(v5+int32(8), v2+int32(20))
+						m.Mfn2736(v5+int32(8), v2+int32(20))
 						mem = m.Mmemory
 						t197 := int32(load16(mem, uint64(uint32(v5))+8))
 						if t197&int32(1) != 0 {
@@ -67547,11 +68620,11 @@ l4:
 				if uint32((v1+int32(-1970))&int32(0xffff)) > uint32(8029) {
 					goto l0
 				}
-				m.Mfn2707(v5+int32(48), v5+int32(32))
+				m.Mfn2737(v5+int32(48), v5+int32(32))
 				mem = m.Mmemory
 				t225 := int64(load64(mem, uint64(uint32(v5))+48))
 				t226 := int32(load32(mem, uint64(uint32(v5))+56))
-				m.Mfn2708(v5+int32(40), t225, t226)
+				m.Mfn2738(v5+int32(40), t225, t226)
 				mem = m.Mmemory
 				t227 := int32(mem[uint64(uint32(v5))+42])
 				if t227 != v2&int32(255) {
@@ -67582,7 +68655,7 @@ l4:
 					goto l0
 				}
 				store64(mem, uint64(uint32(v5))+40, uint64(v13))
-				m.Mfn2707(v5+int32(48), v5+int32(40))
+				m.Mfn2737(v5+int32(48), v5+int32(40))
 				mem = m.Mmemory
 				t234 := int32(load32(mem, uint64(uint32(v5))+56))
 				v8 = t234
@@ -67625,7 +68698,7 @@ l5:
 	store32(mem, uint64(uint32(v0))+8, uint32(v8))
 	m.Mg0 = v5 + int32(64)
 }
-func (m *Module) Mfn2677(v0, v1, v2 int32) {
+func (m *Module) Mfn2707(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7 int32
 	var v8 int64
 	var v9, v10, v11, v12, v13, v14 int32
@@ -67715,7 +68788,7 @@ func (m *Module) Mfn2677(v0, v1, v2 int32) {
 							v14 = p6
 							v13 = v13 - v5 + int32(2)
 							v12 = int32(v8)
-							v10 = int32(293612)
+							v10 = int32(293868)
 							goto l20
 						default:
 							if v7 == int32(32) {
@@ -67800,18 +68873,18 @@ func (m *Module) Mfn2677(v0, v1, v2 int32) {
 				}
 				v7 = v5 + v13
 				v13 = v7 + v12
-				t10 := m.Mfn3893(v13, v10, v11)
+				t10 := m.Mfn3925(v13, v10, v11)
 				mem = m.Mmemory
 				if t10 != 0 {
 					goto l22
 				}
 				t11 := int32(load32(mem, uint64(uint32(v2))+8))
 				if uint32(t11+v12) < uint32(33554433) {
-					m.Mfn185(v2, v7, v13)
+					m.Mfn186(v2, v7, v13)
 					mem = m.Mmemory
-					m.Mfn853(v3+int32(12), v1+int32(8), v9)
+					m.Mfn865(v3+int32(12), v1+int32(8), v9)
 					mem = m.Mmemory
-					m.Mfn650(v3 + int32(12))
+					m.Mfn663(v3 + int32(12))
 					mem = m.Mmemory
 					mem[uint64(uint32(v0))+1] = byte(i32(1))
 					store32(mem, uint64(uint32(v1)), uint32(v14))
@@ -67819,7 +68892,7 @@ func (m *Module) Mfn2677(v0, v1, v2 int32) {
 				}
 			}
 		l22:
-			t12 := m.Mfn156(int32(11), int32(508328), int32(60), int32(508388), int32(82))
+			t12 := m.Mfn157(int32(11), int32(508896), int32(60), int32(508956), int32(82))
 			mem = m.Mmemory
 			store32(mem, uint64(uint32(v0))+4, uint32(t12))
 			v11 = int32(1)
@@ -67835,7 +68908,7 @@ func (m *Module) Mfn2677(v0, v1, v2 int32) {
 		v11 = int32(0)
 		goto l24
 	l17:
-		t13 := m.Mfn156(int32(11), int32(508328), int32(60), int32(508388), int32(82))
+		t13 := m.Mfn157(int32(11), int32(508896), int32(60), int32(508956), int32(82))
 		mem = m.Mmemory
 		store32(mem, uint64(uint32(v0))+4, uint32(t13))
 		v11 = int32(1)
@@ -67844,7 +68917,7 @@ l24:
 	mem[uint64(uint32(v0))] = byte(v11)
 	m.Mg0 = v3 + int32(32)
 }
-func (m *Module) Mfn2704(v0 int32) {
+func (m *Module) Mfn2734(v0 int32) {
 	var v1, v2, v3 int32
 	t0 := m.Mg0
 	v1 = t0 - int32(16)
@@ -67855,7 +68928,7 @@ func (m *Module) Mfn2704(v0 int32) {
 	m.Mmemory[uint64(uint32(v1))+15] = byte(v2)
 	{
 		if v2 == int32(1) {
-			m.Mfn277(v1+int32(15), int32(154268), int32(587316), int32(587348))
+			m.Mfn278(v1+int32(15), int32(154495), int32(587828), int32(587860))
 			panic("wasm2go: unreachable")
 		}
 		t2 := int32(load32(m.Mmemory, uint64(uint32(v0))+184))
@@ -67868,7 +68941,7 @@ func (m *Module) Mfn2704(v0 int32) {
 			t3 := int32(load32(m.Mmemory, uint64(uint32(v0))+180))
 			v2 = t3
 		l2:
-			m.Mfn2626(v2)
+			m.Mfn2656(v2)
 			v2 = v2 + int32(48)
 			v3 = v3 + int32(-1)
 			if v3 != 0 {
@@ -67881,7 +68954,7 @@ func (m *Module) Mfn2704(v0 int32) {
 		return
 	}
 }
-func (m *Module) Mfn2683(v0, v1 int32) {
+func (m *Module) Mfn2713(v0, v1 int32) {
 	var v2, v3, v4, v5, v6 int32
 	t0 := m.Mg0
 	v2 = t0 - int32(16)
@@ -67897,22 +68970,22 @@ func (m *Module) Mfn2683(v0, v1 int32) {
 			v3 = t2
 			t3 := int32(load32(mem, uint64(uint32(v1))+60))
 			t4 := int32(load32(mem, uint64(uint32(v1))+64))
-			m.Mfn275(v2+int32(4), t3, t4)
+			m.Mfn276(v2+int32(4), t3, t4)
 			mem = m.Mmemory
 			goto l1
 		}
 	l0:
-		t5 := m.Mfn2407(int32(294733), int32(8), v1+int32(32))
+		t5 := m.Mfn2437(int32(294989), int32(8), v1+int32(32))
 		mem = m.Mmemory
 		v4 = t5
-		p6 := int32(580504)
+		p6 := int32(581016)
 		if v4 != 0 {
 			p6 = v4
 		}
-		t7 := m.Mfn2407(int32(297933), int32(4), p6)
+		t7 := m.Mfn2437(int32(298189), int32(4), p6)
 		mem = m.Mmemory
 		v4 = t7
-		p8 := int32(580504)
+		p8 := int32(581016)
 		if v4 != 0 {
 			p8 = v4
 		}
@@ -67927,7 +69000,7 @@ func (m *Module) Mfn2683(v0, v1 int32) {
 		v3 = t12
 		t13 := int32(load32(mem, uint64(uint32(v1))+60))
 		t14 := int32(load32(mem, uint64(uint32(v1))+64))
-		m.Mfn275(v2+int32(4), t13, t14)
+		m.Mfn276(v2+int32(4), t13, t14)
 		mem = m.Mmemory
 		if v6 == int32(3) {
 			goto l2
@@ -67984,7 +69057,7 @@ l3:
 	mem[uint64(uint32(t19))+25] = byte(p20)
 	m.Mg0 = v2 + int32(16)
 }
-func (m *Module) Mfn2675(v0, v1 int32, v2 int64, v3 int32) {
+func (m *Module) Mfn2705(v0, v1 int32, v2 int64, v3 int32) {
 	var v4, v5, v6, v7, v8, v9 int32
 	var v10 int64
 	var v11 int32
@@ -68002,7 +69075,7 @@ func (m *Module) Mfn2675(v0, v1 int32, v2 int64, v3 int32) {
 	mem[uint64(uint32(v4))+152] = byte(v5)
 	{
 		if v5 == int32(1) {
-			m.Mfn277(v4+int32(152), int32(154268), int32(587316), int32(587348))
+			m.Mfn278(v4+int32(152), int32(154495), int32(587828), int32(587860))
 			mem = m.Mmemory
 			panic("wasm2go: unreachable")
 		}
@@ -68065,7 +69138,7 @@ l21:
 				}
 			}
 		l6:
-			t9 := m.Mfn706()
+			t9 := m.Mfn718()
 			mem = m.Mmemory
 			v10 = t9
 			{
@@ -68103,7 +69176,7 @@ l21:
 				store32(mem, uint64(uint32(v4))+160, uint32(v11))
 				store32(mem, uint64(uint32(v4))+156, uint32(0))
 				store32(mem, uint64(uint32(v4))+152, uint32(v7))
-				m.Mfn1123(v4+int32(64), v4+int32(152), v8)
+				m.Mfn1141(v4+int32(64), v4+int32(152), v8)
 				mem = m.Mmemory
 				t13 := int32(load32(mem, uint64(uint32(v4))+104))
 				v7 = t13
@@ -68131,7 +69204,7 @@ l21:
 			store32(mem, uint64(uint32(v4))+216, uint32(t17+int32(-1)))
 			store32(mem, uint64(uint32(v4))+212, uint32(0))
 			store32(mem, uint64(uint32(v4))+208, uint32(v7))
-			m.Mfn1123(v4+int32(152), v4+int32(208), v8)
+			m.Mfn1141(v4+int32(152), v4+int32(208), v8)
 			mem = m.Mmemory
 			t18 := int32(load32(mem, uint64(uint32(v4))+196))
 			v5 = t18
@@ -68242,15 +69315,15 @@ l21:
 		goto l21
 	}
 l4:
-	m.Mfn2683(v4+int32(36), v1)
+	m.Mfn2713(v4+int32(36), v1)
 	mem = m.Mmemory
-	m.Mfn3900(v4+int32(16), v2, int64(0), int64(1000000000), int64(0))
+	m.Mfn3933(v4+int32(16), v2, int64(0), int64(1000000000), int64(0))
 	mem = m.Mmemory
 	t47 := int64(load64(mem, uint64(uint32(v4))+16))
 	v10 = t47
 	t48 := int64(load64(mem, uint64(uint32(v4))+24))
 	v2 = t48
-	t49 := m.Mfn706()
+	t49 := m.Mfn718()
 	mem = m.Mmemory
 	v12 = t49
 	t50 := v12
@@ -68284,7 +69357,7 @@ l4:
 					v7 = t57
 				l25:
 					{
-						m.Mfn1159(v4+int32(8), v5, v4+int32(36))
+						m.Mfn1177(v4+int32(8), v5, v4+int32(36))
 						mem = m.Mmemory
 						t58 := int32(load32(mem, uint64(uint32(v4))+12))
 						v9 = t58
@@ -68382,7 +69455,7 @@ l4:
 								v18 = v4 + int32(272)
 								v7 = int32(5)
 							l31:
-								t75 := m.Mfn1530()
+								t75 := m.Mfn1552()
 								mem = m.Mmemory
 								v19 = t75
 								store16(mem, uint64(uint32(v19))+402, uint16(i32(0)))
@@ -68401,7 +69474,7 @@ l4:
 								t81 := int64(load64(mem, uint64(uint32(v20))+20))
 								store64(mem, uint64(uint32(v4))+224, uint64(t81))
 								if uint32(v8) >= uint32(12) {
-									m.Mfn16(int32(0), v8, int32(11), int32(576840))
+									m.Mfn16(int32(0), v8, int32(11), int32(577352))
 									mem = m.Mmemory
 									panic("wasm2go: unreachable")
 								}
@@ -68506,7 +69579,7 @@ l4:
 											t99 := int32(load16(mem, uint64(uint32(v1))+402))
 											v22 = t99
 											if uint32(v22) < uint32(11) {
-												m.Mfn1561(v1, v8, v4+int32(240), v10, v19)
+												m.Mfn1583(v1, v8, v4+int32(240), v10, v19)
 												mem = m.Mmemory
 												goto l37
 											}
@@ -68530,7 +69603,7 @@ l4:
 												v7 = int32(5)
 											}
 										l47:
-											t100 := m.Mfn2684()
+											t100 := m.Mfn2714()
 											mem = m.Mmemory
 											v11 = t100
 											store16(mem, uint64(uint32(v11))+402, uint16(i32(0)))
@@ -68549,7 +69622,7 @@ l4:
 											t106 := int64(load64(mem, uint64(uint32(v9))+20))
 											store64(mem, uint64(uint32(v4))+136, uint64(t106))
 											if uint32(v5) >= uint32(12) {
-												m.Mfn16(int32(0), v5, int32(11), int32(576840))
+												m.Mfn16(int32(0), v5, int32(11), int32(577352))
 												mem = m.Mmemory
 												panic("wasm2go: unreachable")
 											}
@@ -68581,12 +69654,12 @@ l4:
 											v5 = t112
 											v3 = v5 + int32(1)
 											if uint32(v5) > uint32(11) {
-												m.Mfn16(int32(0), v3, int32(12), int32(576648))
+												m.Mfn16(int32(0), v3, int32(12), int32(577160))
 												mem = m.Mmemory
 												panic("wasm2go: unreachable")
 											}
 											if v22-v7 != v3 {
-												m.Mfn9(int32(576680), int32(40), int32(576720))
+												m.Mfn9(int32(577192), int32(40), int32(577232))
 												mem = m.Mmemory
 												panic("wasm2go: unreachable")
 											}
@@ -68623,7 +69696,7 @@ l4:
 											store32(mem, uint64(uint32(v4))+144, uint32(t118))
 											store32(mem, uint64(uint32(v4))+272, uint32(v11))
 											t119 := int32(load32(mem, uint64(uint32(v20))))
-											m.Mfn1561(t119, v8, v4+int32(240), v10, v19)
+											m.Mfn1583(t119, v8, v4+int32(240), v10, v19)
 											mem = m.Mmemory
 											t120 := int32(load32(mem, uint64(uint32(v4))+144))
 											store32(mem, uint64(uint32(v4))+232, uint32(t120))
@@ -68686,7 +69759,7 @@ l4:
 					v6 = t132
 					t133 := int32(load32(mem, uint64(uint32(v4))+44))
 					v8 = t133
-					t134 := m.Mfn1530()
+					t134 := m.Mfn1552()
 					mem = m.Mmemory
 					v7 = t134
 					store16(mem, uint64(uint32(v7))+402, uint16(i32(0)))
@@ -68696,7 +69769,7 @@ l4:
 					t135 := int32(load16(mem, uint64(uint32(v7))+402))
 					v3 = t135
 					if uint32(v3) >= uint32(11) {
-						m.Mfn9(int32(576858), int32(32), int32(576892))
+						m.Mfn9(int32(577370), int32(32), int32(577404))
 						mem = m.Mmemory
 						panic("wasm2go: unreachable")
 					}
@@ -68719,12 +69792,12 @@ l4:
 			t136 := int32(load32(mem, uint64(uint32(v6))))
 			v7 = t136
 			if v7 == 0 {
-				m.Mfn132(int32(576760))
+				m.Mfn133(int32(577272))
 				panic("wasm2go: unreachable")
 			}
 			t137 := int32(load32(mem, uint64(uint32(v0))+192))
 			v9 = t137
-			t138 := m.Mfn2684()
+			t138 := m.Mfn2714()
 			mem = m.Mmemory
 			v5 = t138
 			store32(mem, uint64(uint32(v5))+408, uint32(v7))
@@ -68732,7 +69805,7 @@ l4:
 			store32(mem, uint64(uint32(v5))+88, uint32(0))
 			v11 = v9 + int32(1)
 			if v11 == 0 {
-				m.Mfn132(int32(576560))
+				m.Mfn133(int32(577072))
 				panic("wasm2go: unreachable")
 			}
 			store16(mem, uint64(uint32(v7))+400, uint16(i32(0)))
@@ -68740,13 +69813,13 @@ l4:
 			store32(mem, uint64(uint32(v0))+192, uint32(v11))
 			store32(mem, uint64(uint32(v0))+188, uint32(v5))
 			if v18 != v9 {
-				m.Mfn9(int32(576908), int32(48), int32(576956))
+				m.Mfn9(int32(577420), int32(48), int32(577468))
 				panic("wasm2go: unreachable")
 			}
 			t139 := int32(load16(mem, uint64(uint32(v5))+402))
 			v7 = t139
 			if uint32(v7) >= uint32(11) {
-				m.Mfn9(int32(576858), int32(32), int32(576972))
+				m.Mfn9(int32(577370), int32(32), int32(577484))
 				panic("wasm2go: unreachable")
 			}
 			t140 := v5
@@ -68774,7 +69847,7 @@ l29:
 	mem[uint64(uint32(v0))+40] = byte(i32(0))
 	m.Mg0 = v4 + int32(288)
 }
-func (m *Module) Mfn2695(v0, v1, v2 int32) {
+func (m *Module) Mfn2725(v0, v1, v2 int32) {
 	var v3, v4, v5, v6, v7 int32
 	var v8 int64
 	var v9, v10, v11, v12, v13, v14, v15, v16, v17, v18, v19, v20, v21, v22, v23 int32
@@ -68802,7 +69875,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 															t1 := int32(mem[uint64(uint32(v1))+42])
 															switch t1 {
 															case 1:
-																m.Mfn566(int32(301544))
+																m.Mfn579(int32(301800))
 																mem = m.Mmemory
 																panic("wasm2go: unreachable")
 															case 2:
@@ -68822,7 +69895,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																		v7 = t33
 																		goto l25
 																	case 1:
-																		m.Mfn566(int32(301436))
+																		m.Mfn579(int32(301692))
 																		mem = m.Mmemory
 																		panic("wasm2go: unreachable")
 																	case 3:
@@ -68838,7 +69911,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																				v9 = int32(1)
 																				goto l79
 																			case 1:
-																				m.Mfn566(int32(301560))
+																				m.Mfn579(int32(301816))
 																				mem = m.Mmemory
 																				panic("wasm2go: unreachable")
 																			case 3:
@@ -68860,7 +69933,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																						v9 = int32(3)
 																						goto l79
 																					case 1:
-																						m.Mfn566(int32(301640))
+																						m.Mfn579(int32(301896))
 																						mem = m.Mmemory
 																						panic("wasm2go: unreachable")
 																					}
@@ -68873,7 +69946,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																			t39 := int32(mem[uint64(uint32(v1))+452])
 																			switch t39 {
 																			case 1:
-																				m.Mfn566(int32(296160))
+																				m.Mfn579(int32(296416))
 																				mem = m.Mmemory
 																				panic("wasm2go: unreachable")
 																			case 2:
@@ -68902,7 +69975,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																	t44 := int32(mem[uint64(uint32(v1))+452])
 																	switch t44 {
 																	case 1:
-																		m.Mfn566(int32(296160))
+																		m.Mfn579(int32(296416))
 																		mem = m.Mmemory
 																		panic("wasm2go: unreachable")
 																	case 2:
@@ -68927,7 +70000,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																	t2 := int32(mem[uint64(uint32(v1))+188])
 																	switch t2 {
 																	case 1:
-																		m.Mfn566(int32(296160))
+																		m.Mfn579(int32(296416))
 																		mem = m.Mmemory
 																		panic("wasm2go: unreachable")
 																	case 2:
@@ -68990,7 +70063,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 													l11:
 														v7 = v1 + int32(144)
 														memory_copy(mem, uint32(v7), uint32(v1+int32(96)), uint32(44))
-														t21 := m.Mfn675()
+														t21 := m.Mfn687()
 														mem = m.Mmemory
 														v9 = t21
 														t22 := v1
@@ -69007,7 +70080,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 														t23 := int32(mem[uint64(uint32(v7))+40])
 														switch t23 {
 														case 1:
-															m.Mfn566(int32(297756))
+															m.Mfn579(int32(298012))
 															mem = m.Mmemory
 															panic("wasm2go: unreachable")
 														case 2:
@@ -69025,13 +70098,13 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 															fallthrough
 														case 3:
 															v9 = v7 + int32(8)
-															t26 := m.Mfn1890(v9, v2)
+															t26 := m.Mfn1917(v9, v2)
 															mem = m.Mmemory
 															v10 = t26 & int32(255)
 															if v10 == int32(2) {
 																v9 = int32(3)
 																mem[uint64(uint32(v7))+40] = byte(i32(3))
-																t31 := m.Mfn708(v6, v2)
+																t31 := m.Mfn720(v6, v2)
 																mem = m.Mmemory
 																v7 = t31
 																if v7 != 0 {
@@ -69042,7 +70115,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																v9 = v7 ^ int32(1)
 																goto l18
 															}
-															m.Mfn1877(v9)
+															m.Mfn1904(v9)
 															mem = m.Mmemory
 															{
 																t27 := int32(load32(mem, uint64(uint32(v7))+12))
@@ -69071,12 +70144,12 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 														}
 													}
 												l18:
-													m.Mfn713(v1 + int32(56))
+													m.Mfn725(v1 + int32(56))
 													mem = m.Mmemory
-													m.Mfn2627(v1 + int32(144))
+													m.Mfn2657(v1 + int32(144))
 													mem = m.Mmemory
 													mem[uint64(uint32(v1))+188] = byte(i32(1))
-													m.Mfn2622(v4)
+													m.Mfn2652(v4)
 													mem = m.Mmemory
 													{
 														if v9 == 0 {
@@ -69085,7 +70158,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 														v16 = int32(-2)
 														t49 := int32(load32(mem, uint64(uint32(v1))+24))
 														t50 := int32(load32(mem, uint64(uint32(t49+int32(212)))))
-														t51 := m.Mfn2681(t50)
+														t51 := m.Mfn2711(t50)
 														mem = m.Mmemory
 														v22 = t51
 														goto l43
@@ -69120,7 +70193,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 											mem[uint64(uint32(v1))+360] = byte(i32(0))
 											store32(mem, uint64(uint32(v1))+352, uint32(v7))
 										l4:
-											m.Mfn2699(v3+int32(376), v1+int32(48), v2)
+											m.Mfn2729(v3+int32(376), v1+int32(48), v2)
 											mem = m.Mmemory
 											{
 												t56 := int32(load32(mem, uint64(uint32(v3))+376))
@@ -69141,7 +70214,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 														if t62 != int32(3) {
 															goto l46
 														}
-														m.Mfn2623(v1 + int32(56))
+														m.Mfn2653(v1 + int32(56))
 														mem = m.Mmemory
 													}
 												l46:
@@ -69188,11 +70261,11 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 														v6 = int32(0)
 														{
 															{
-																t65 := int32(mem[uint64(uint32(i32(0)))+787572])
+																t65 := int32(mem[uint64(uint32(i32(0)))+788068])
 																if t65 == 0 {
 																	goto l58
 																}
-																t66 := int32(mem[uint64(uint32(i32(0)))+787573])
+																t66 := int32(mem[uint64(uint32(i32(0)))+788069])
 																if t66&int32(255) == 0 {
 																	goto l59
 																}
@@ -69230,7 +70303,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																						t68 := int32(mem[uint64(uint32(v4))+20])
 																						switch t68 {
 																						case 1:
-																							m.Mfn566(int32(309196))
+																							m.Mfn579(int32(309708))
 																							mem = m.Mmemory
 																							panic("wasm2go: unreachable")
 																						case 2:
@@ -69260,7 +70333,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																			l68:
 																				t76 := int32(load32(mem, uint64(uint32(v9))))
 																				t77 := int32(load32(mem, uint64(uint32(v9+int32(4)))))
-																				m.Mfn849(v3+int32(364), t76, t77, v2, v6)
+																				m.Mfn861(v3+int32(364), t76, t77, v2, v6)
 																				mem = m.Mmemory
 																				t78 := int32(load32(mem, uint64(uint32(v3))+364))
 																				t79 := v4
@@ -69285,7 +70358,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																		if v6 != 0 {
 																			goto l71
 																		}
-																		m.Mfn373(int32(572740), int32(31), int32(572772))
+																		m.Mfn385(int32(573244), int32(31), int32(573276))
 																		mem = m.Mmemory
 																		panic("wasm2go: unreachable")
 																	}
@@ -69309,7 +70382,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																}
 																switch p84 {
 																case 2:
-																	m.Mfn192(int32(295620), int32(107), int32(296968))
+																	m.Mfn193(int32(295876), int32(107), int32(297224))
 																	mem = m.Mmemory
 																	panic("wasm2go: unreachable")
 																case 1:
@@ -69328,7 +70401,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																	if v9 == int32(-1) {
 																		goto l75
 																	}
-																	m.Mfn685(v3 + int32(352))
+																	m.Mfn697(v3 + int32(352))
 																	mem = m.Mmemory
 																l75:
 																	mem[uint64(uint32(v15))] = byte(i32(1))
@@ -69382,7 +70455,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 														store32(mem, uint64(uint32(v1))+448, uint32(v21))
 														t96 := int64(load64(mem, uint64(uint32(v1))+392))
 														v8 = t96
-														t97 := m.Mfn675()
+														t97 := m.Mfn687()
 														mem = m.Mmemory
 														v9 = t97
 														t98 := v1
@@ -69400,7 +70473,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 													default:
 														t100 := int32(load32(mem, uint64(uint32(v20))))
 														t101 := int32(load32(mem, uint64(uint32(t100))))
-														m.Mfn2699(v3+int32(376), t101, v2)
+														m.Mfn2729(v3+int32(376), t101, v2)
 														mem = m.Mmemory
 														v9 = int32(-2)
 														{
@@ -69410,7 +70483,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																if v7 != int32(-2) {
 																	goto l80
 																}
-																t103 := m.Mfn708(v19, v2)
+																t103 := m.Mfn720(v19, v2)
 																mem = m.Mmemory
 																if t103 == 0 {
 																	goto l81
@@ -69433,7 +70506,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 															v9 = v7
 														}
 													l81:
-														m.Mfn713(v1 + int32(400))
+														m.Mfn725(v1 + int32(400))
 														mem = m.Mmemory
 														mem[uint64(uint32(v1))+452] = byte(i32(1))
 														t109 := int64(load64(mem, uint64(uint32(v3))+256))
@@ -69463,7 +70536,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 														mem[uint64(uint32(v7))+40] = byte(i32(1))
 														mem[uint64(uint32(v3))+364] = byte(v9)
 														if v9 == int32(1) {
-															m.Mfn277(v3+int32(364), int32(154268), int32(587316), int32(587348))
+															m.Mfn278(v3+int32(364), int32(154495), int32(587828), int32(587860))
 															mem = m.Mmemory
 															panic("wasm2go: unreachable")
 														}
@@ -69488,7 +70561,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																	store32(mem, uint64(uint32(v1))+400, uint32(v4))
 																	memory_copy(mem, uint32(v1+int32(404)), uint32(v3+int32(376)), uint32(36))
 																	mem[uint64(uint32(v7))+40] = byte(i32(0))
-																	t129 := m.Mfn706()
+																	t129 := m.Mfn718()
 																	mem = m.Mmemory
 																	v25 = v8 + int64(60000000000)
 																	p130 := v25
@@ -69523,7 +70596,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 															goto l85
 														}
 													default:
-														m.Mfn2626(v1 + int32(400))
+														m.Mfn2656(v1 + int32(400))
 														mem = m.Mmemory
 														t131 := int32(load32(mem, uint64(uint32(v1))+396))
 														v7 = t131
@@ -69544,7 +70617,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 														if t137 != int32(3) {
 															goto l95
 														}
-														m.Mfn2623(v1 + int32(64))
+														m.Mfn2653(v1 + int32(64))
 														mem = m.Mmemory
 													}
 												l95:
@@ -69565,7 +70638,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 													store64(mem, uint64(uint32(v3))+128, uint64(t144))
 													t145 := int64(load64(mem, uint64(uint32(v3))+104))
 													store64(mem, uint64(uint32(v3))+136, uint64(t145))
-													m.Mfn2624(v11)
+													m.Mfn2654(v11)
 													mem = m.Mmemory
 													if v9 == int32(-1) {
 														goto l47
@@ -69581,7 +70654,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 												v9 = int32(5)
 												goto l20
 											l85:
-												t146 := m.Mfn706()
+												t146 := m.Mfn718()
 												mem = m.Mmemory
 												v8 = t146
 												mem[uint64(uint32(v1))+452] = byte(i32(0))
@@ -69620,8 +70693,8 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 											t155 := int32(load32(mem, uint64(uint32(v1))+24))
 											v7 = t155
 											v4 = int32(4)
-											v21 = int32(475075)
-											v16 = int32(475072)
+											v21 = int32(475719)
+											v16 = int32(475716)
 											v17 = int32(3)
 											{
 												t156 := int32(mem[uint64(uint32(v9))+69])
@@ -69629,7 +70702,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 												default:
 													goto l97
 												case 3:
-													v16 = int32(475079)
+													v16 = int32(475723)
 													v17 = int32(4)
 													v4 = int32(4)
 													goto l97
@@ -69645,16 +70718,16 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 														p159 = int32(15)
 													}
 													v4 = p159
-													p160 := int32(475103)
+													p160 := int32(475747)
 													if v16 != 0 {
-														p160 = int32(475088)
+														p160 = int32(475732)
 													}
 													v21 = p160
-													v16 = int32(475083)
+													v16 = int32(475727)
 													v17 = int32(5)
 													goto l97
 												case 5:
-													v16 = int32(475119)
+													v16 = int32(475763)
 													v17 = int32(6)
 												}
 											}
@@ -69664,7 +70737,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 											store32(mem, uint64(uint32(v3))+228, uint32(v4))
 											store32(mem, uint64(uint32(v3))+224, uint32(v21))
 											t161 := int32(load32(mem, uint64(uint32(v7))+212))
-											m.Mfn2700(v3+int32(320), t161+int32(8))
+											m.Mfn2730(v3+int32(320), t161+int32(8))
 											mem = m.Mmemory
 											store32(mem, uint64(uint32(v3))+396, uint32(7))
 											store32(mem, uint64(uint32(v3))+388, uint32(7))
@@ -69672,7 +70745,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 											store32(mem, uint64(uint32(v3))+380, uint32(5))
 											store32(mem, uint64(uint32(v3))+392, uint32(v3+int32(320)))
 											store32(mem, uint64(uint32(v3))+376, uint32(v3+int32(80)))
-											m.Mfn165(v3+int32(256), int32(153947), v3+int32(376))
+											m.Mfn166(v3+int32(256), int32(154174), v3+int32(376))
 											mem = m.Mmemory
 											t162 := int32(load32(mem, uint64(uint32(v3))+320))
 											t163 := int32(load32(mem, uint64(uint32(v3))+324))
@@ -69695,7 +70768,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																					mem[uint64(uint32(v7))+40] = byte(i32(1))
 																					mem[uint64(uint32(v3))+376] = byte(v9)
 																					if v9 == int32(1) {
-																						m.Mfn277(v3+int32(376), int32(154268), int32(587316), int32(587348))
+																						m.Mfn278(v3+int32(376), int32(154495), int32(587828), int32(587860))
 																						mem = m.Mmemory
 																						panic("wasm2go: unreachable")
 																					}
@@ -69705,7 +70778,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																						if t168 != int32(-1) {
 																							t169 := int32(load32(mem, uint64(uint32(v7+int32(148)))))
 																							t170 := int32(load32(mem, uint64(uint32(v7+int32(152)))))
-																							m.Mfn275(v3+int32(376), t169, t170)
+																							m.Mfn276(v3+int32(376), t169, t170)
 																							mem = m.Mmemory
 																							t171 := int64(load64(mem, uint64(uint32(v7))+160))
 																							v8 = t171
@@ -69719,10 +70792,10 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																							if v16 == int32(-1) {
 																								goto l106
 																							}
-																							t175 := m.Mfn706()
+																							t175 := m.Mfn718()
 																							mem = m.Mmemory
 																							if uint64(t175) < uint64(v8) {
-																								m.Mfn275(v3+int32(288), v4, v17)
+																								m.Mfn276(v3+int32(288), v4, v17)
 																								mem = m.Mmemory
 																								v9 = v16
 																								goto l115
@@ -69734,7 +70807,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																						goto l106
 																					}
 																				}
-																				m.Mfn911(v3+int32(376), v9+int32(8))
+																				m.Mfn922(v3+int32(376), v9+int32(8))
 																				mem = m.Mmemory
 																				t165 := int32(load32(mem, uint64(uint32(v3))+380))
 																				v7 = t165
@@ -69746,7 +70819,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																					t177 := int32(load32(mem, uint64(uint32(v3))+388))
 																					v4 = t177
 																					t178 := int32(load32(mem, uint64(uint32(v3))+384))
-																					m.Mfn957(v3+int32(40), v7, t178)
+																					m.Mfn968(v3+int32(40), v7, t178)
 																					mem = m.Mmemory
 																					v16 = int32(0)
 																					{
@@ -69817,7 +70890,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																				t188 := int32(load32(mem, uint64(uint32(v16))+224))
 																				m.Mt0[uint(t188)].(func(int32, int32, int32, int32))(t185, t187, v6, int32(65537))
 																				mem = m.Mmemory
-																				m.Mfn946(v3+int32(320), v21, v6, v3+int32(376))
+																				m.Mfn957(v3+int32(320), v21, v6, v3+int32(376))
 																				mem = m.Mmemory
 																				t189 := int32(load32(mem, uint64(uint32(v3))+324))
 																				v22 = t189
@@ -69830,7 +70903,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																				if v9 == int32(-1) {
 																					goto l118
 																				}
-																				m.Mfn307(v3 + int32(376))
+																				m.Mfn309(v3 + int32(376))
 																				mem = m.Mmemory
 																				v16 = v9
 																				v22 = v4
@@ -69854,9 +70927,9 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																		v16 = v6
 																	}
 																l119:
-																	m.Mfn275(v3+int32(376), v22, v17)
+																	m.Mfn276(v3+int32(376), v22, v17)
 																	mem = m.Mmemory
-																	t193 := m.Mfn706()
+																	t193 := m.Mfn718()
 																	mem = m.Mmemory
 																	v8 = t193
 																	t194 := int32(mem[uint64(uint32(v7))+40])
@@ -69864,7 +70937,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																	mem[uint64(uint32(v7))+40] = byte(i32(1))
 																	mem[uint64(uint32(v3))+320] = byte(v21)
 																	if v21 == int32(1) {
-																		m.Mfn277(v3+int32(320), int32(154268), int32(587316), int32(587348))
+																		m.Mfn278(v3+int32(320), int32(154495), int32(587828), int32(587860))
 																		mem = m.Mmemory
 																		panic("wasm2go: unreachable")
 																	}
@@ -69939,7 +71012,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																	goto l126
 																}
 															}
-															t205 := m.Mfn156(int32(6), int32(475125), int32(55), int32(475180), int32(26))
+															t205 := m.Mfn157(int32(6), int32(475769), int32(55), int32(475824), int32(26))
 															mem = m.Mmemory
 															v22 = t205
 															t206 := int32(load32(mem, uint64(uint32(v3))+376))
@@ -69957,7 +71030,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 												l125:
 													store32(mem, uint64(uint32(v3))+324, uint32(7))
 													store32(mem, uint64(uint32(v3))+320, uint32(v3+int32(376)))
-													_ = m.Mfn494(v3+int32(256), int32(581184), int32(154061), v3+int32(320))
+													_ = m.Mfn507(v3+int32(256), int32(581696), int32(154288), v3+int32(320))
 													mem = m.Mmemory
 													t211 := int32(load32(mem, uint64(uint32(v3))+376))
 													t212 := int32(load32(mem, uint64(uint32(v3))+380))
@@ -69978,13 +71051,13 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 												l128:
 													store32(mem, uint64(uint32(v3))+328, uint32(0))
 													store64(mem, uint64(uint32(v3))+320, uint64(0x100000000))
-													store32(mem, uint64(uint32(v3))+380, uint32(572184))
+													store32(mem, uint64(uint32(v3))+380, uint32(572688))
 													store64(mem, uint64(uint32(v3))+384, uint64(0x60000020))
 													store32(mem, uint64(uint32(v3))+376, uint32(v3+int32(320)))
-													t214 := m.Mfn222(v13, v3+int32(376))
+													t214 := m.Mfn223(v13, v3+int32(376))
 													mem = m.Mmemory
 													if t214 != 0 {
-														m.Mfn146(int32(581224), int32(55), v3+int32(1983), int32(572208), int32(581280))
+														m.Mfn147(int32(581736), int32(55), v3+int32(1983), int32(572712), int32(581792))
 														mem = m.Mmemory
 														panic("wasm2go: unreachable")
 													}
@@ -70006,11 +71079,11 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 												store32(mem, uint64(uint32(v3))+320, uint32(v9))
 												store32(mem, uint64(uint32(v3))+380, uint32(5))
 												store32(mem, uint64(uint32(v3))+376, uint32(v3+int32(224)))
-												_ = m.Mfn494(v3+int32(256), int32(581184), int32(154029), v3+int32(376))
+												_ = m.Mfn507(v3+int32(256), int32(581696), int32(154256), v3+int32(376))
 												mem = m.Mmemory
 												store32(mem, uint64(uint32(v3))+380, uint32(1))
 												store32(mem, uint64(uint32(v3))+376, uint32(v3+int32(320)))
-												_ = m.Mfn494(v3+int32(256), int32(581184), int32(154089), v3+int32(376))
+												_ = m.Mfn507(v3+int32(256), int32(581696), int32(154316), v3+int32(376))
 												mem = m.Mmemory
 												v16 = int32(0)
 											l132:
@@ -70026,7 +71099,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 													if uint32(int32(v8)-v7) > uint32(1) {
 														goto l133
 													}
-													m.Mfn161(v3+int32(376), v7, int32(2), int32(1), int32(1))
+													m.Mfn162(v3+int32(376), v7, int32(2), int32(1), int32(1))
 													mem = m.Mmemory
 													t224 := int32(load32(mem, uint64(uint32(v3))+384))
 													v7 = t224
@@ -70045,7 +71118,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 													if uint32(v9) <= uint32(int32(v8)-v7) {
 														goto l134
 													}
-													m.Mfn161(v3+int32(320), v7, v9, int32(1), int32(1))
+													m.Mfn162(v3+int32(320), v7, v9, int32(1), int32(1))
 													mem = m.Mmemory
 													t229 := int32(load32(mem, uint64(uint32(v3))+328))
 													v7 = t229
@@ -70073,7 +71146,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 											v16 = int32(-2)
 											goto l137
 										l136:
-											t232 := m.Mfn706()
+											t232 := m.Mfn718()
 											mem = m.Mmemory
 											store64(mem, uint64(uint32(v1))+104, uint64(t232))
 											store32(mem, uint64(uint32(v1))+56, uint32(v7+v9))
@@ -70096,7 +71169,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 									l41:
 										v16 = v1 + int32(296)
 										memory_copy(mem, uint32(v16), uint32(v1+int32(120)), uint32(144))
-										t236 := m.Mfn675()
+										t236 := m.Mfn687()
 										mem = m.Mmemory
 										v7 = t236
 										t237 := v1
@@ -70114,7 +71187,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 											t238 := int32(mem[uint64(uint32(v16))+16])
 											switch t238 {
 											case 1:
-												m.Mfn566(int32(296952))
+												m.Mfn579(int32(297208))
 												mem = m.Mmemory
 												panic("wasm2go: unreachable")
 											case 2:
@@ -70132,7 +71205,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 														v26 = t258
 														goto l150
 													case 1:
-														m.Mfn566(int32(301656))
+														m.Mfn579(int32(301912))
 														mem = m.Mmemory
 														panic("wasm2go: unreachable")
 													case 3:
@@ -70140,7 +71213,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 														t259 := int32(mem[uint64(uint32(v16))+136])
 														switch t259 {
 														case 1:
-															m.Mfn566(int32(301576))
+															m.Mfn579(int32(301832))
 															mem = m.Mmemory
 															panic("wasm2go: unreachable")
 														case 2:
@@ -70164,7 +71237,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 													t239 := int32(mem[uint64(uint32(v16))+72])
 													switch t239 {
 													case 1:
-														m.Mfn566(int32(301624))
+														m.Mfn579(int32(301880))
 														mem = m.Mmemory
 														panic("wasm2go: unreachable")
 													case 2:
@@ -70210,13 +71283,13 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 										store32(mem, uint64(uint32(v16))+28, uint32(v7))
 										t252 := int32(load32(mem, uint64(uint32(v7))+32))
 										t253 := int32(load32(mem, uint64(uint32(v7+int32(36)))))
-										m.Mfn815(t252, t253, (v4^int32(-1))&int32(1))
+										m.Mfn827(t252, t253, (v4^int32(-1))&int32(1))
 										mem = m.Mmemory
 										t254 := int32(load32(mem, uint64(uint32(v16))+28))
 										v7 = t254
 										t255 := int32(load32(mem, uint64(uint32(v7))+32))
 										t256 := int32(load32(mem, uint64(uint32(v7+int32(36)))))
-										m.Mfn825(t255, t256, v17, v9)
+										m.Mfn837(t255, t256, v17, v9)
 										mem = m.Mmemory
 										v7 = int32(0)
 										goto l193
@@ -70231,9 +71304,9 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 												t262 := int32(load32(mem, uint64(uint32(v16))+28))
 												v21 = t262
 												v7 = int32(0)
-												t263 := int64(load64(mem, uint64(uint32(i32(0)))+459368))
+												t263 := int64(load64(mem, uint64(uint32(i32(0)))+459904))
 												v8 = t263
-												t264 := int64(load64(mem, uint64(uint32(i32(0)))+459360))
+												t264 := int64(load64(mem, uint64(uint32(i32(0)))+459896))
 												v25 = t264
 											l157:
 												v9 = v3 + int32(376) + v7
@@ -70415,7 +71488,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																	goto l163
 																}
 																store32(mem, uint64(uint32(v3))+256, uint32(v7))
-																m.Mfn2701(v3+int32(288), v3+int32(256))
+																m.Mfn2731(v3+int32(288), v3+int32(256))
 																mem = m.Mmemory
 																t290 := int32(mem[uint64(uint32(v3))+288])
 																if t290 == int32(1) {
@@ -70448,7 +71521,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 														}
 													l173:
 														store32(mem, uint64(uint32(v3))+352, uint32(0))
-														m.Mfn2702(v3+int32(288), v3+int32(224), v3+int32(256), v3+int32(352))
+														m.Mfn2732(v3+int32(288), v3+int32(224), v3+int32(256), v3+int32(352))
 														mem = m.Mmemory
 														t296 := int32(load32(mem, uint64(uint32(v3))+288))
 														v17 = t296
@@ -70487,7 +71560,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																if v7 == int32(14) {
 																	t309 := int32(load32(mem, uint64(uint32(v13))+8))
 																	t310 := int32(load32(mem, uint64(uint32(v13))+12))
-																	m.Mfn524(v3+int32(288), t309, t310)
+																	m.Mfn537(v3+int32(288), t309, t310)
 																	mem = m.Mmemory
 																	v30 = int32(0)
 																	v22 = int32(1)
@@ -70558,7 +71631,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																	}
 																}
 																v9 = v4 + v7
-																v17 = v7 + int32(459376)
+																v17 = v7 + int32(459912)
 																v7 = v7 + int32(1)
 																t303 := int32(mem[uint64(uint32(v9))])
 																v9 = t303
@@ -70611,7 +71684,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 												}
 												goto l181
 											default:
-												m.Mfn2676(v3, v16+int32(32), v2)
+												m.Mfn2706(v3, v16+int32(32), v2)
 												mem = m.Mmemory
 												t308 := int32(load32(mem, uint64(uint32(v3))))
 												if t308&int32(1) == 0 {
@@ -70679,7 +71752,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 																goto l197
 															}
 															v9 = v4 + v7
-															v17 = v7 + int32(459390)
+															v17 = v7 + int32(459926)
 															v7 = v7 + int32(1)
 															t323 := int32(mem[uint64(uint32(v9))])
 															v9 = t323
@@ -70708,7 +71781,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 												l197:
 													t328 := int32(load32(mem, uint64(uint32(v13))+8))
 													t329 := int32(load32(mem, uint64(uint32(v13))+12))
-													m.Mfn524(v3+int32(288), t328, t329)
+													m.Mfn537(v3+int32(288), t328, t329)
 													mem = m.Mmemory
 													t330 := int32(load32(mem, uint64(uint32(v3))+288))
 													if t330 != 0 {
@@ -70731,7 +71804,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 														goto l201
 													l200:
 														v9 = v4 + v7
-														v17 = v7 + int32(459407)
+														v17 = v7 + int32(459943)
 														v7 = v7 + int32(1)
 														t333 := int32(mem[uint64(uint32(v9))])
 														v9 = t333
@@ -70765,7 +71838,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 													p339 = 1
 												}
 												if t338|p339 != 0 {
-													t360 := m.Mfn156(int32(11), int32(508328), int32(60), int32(508388), int32(82))
+													t360 := m.Mfn157(int32(11), int32(508896), int32(60), int32(508956), int32(82))
 													mem = m.Mmemory
 													v22 = t360
 													goto l192
@@ -70791,7 +71864,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 													if v7 == int32(11) {
 														t347 := int32(load32(mem, uint64(uint32(v13))+8))
 														t348 := int32(load32(mem, uint64(uint32(v13))+12))
-														m.Mfn524(v3+int32(288), t347, t348)
+														m.Mfn537(v3+int32(288), t347, t348)
 														mem = m.Mmemory
 														v7 = int32(0)
 														t349 := int32(load32(mem, uint64(uint32(v3))+288))
@@ -70839,7 +71912,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 															if v17 == 0 {
 																goto l213
 															}
-															m.Mfn3900(v3+int32(16), v8, int64(0), int64(10), int64(0))
+															m.Mfn3933(v3+int32(16), v8, int64(0), int64(10), int64(0))
 															mem = m.Mmemory
 															t356 := int64(load64(mem, uint64(uint32(v3))+24))
 															if t356 != int64(0) {
@@ -70885,7 +71958,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 														goto l180
 													}
 													v9 = v4 + v7
-													v17 = v7 + int32(297937)
+													v17 = v7 + int32(298193)
 													v7 = v7 + int32(1)
 													t342 := int32(mem[uint64(uint32(v9))])
 													v9 = t342
@@ -70913,7 +71986,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 											v7 = int32(0)
 											goto l180
 										l180:
-											m.Mfn2703(v3+int32(288), v19, v15, int32(297948), int32(4))
+											m.Mfn2733(v3+int32(288), v19, v15, int32(298204), int32(4))
 											mem = m.Mmemory
 											t361 := int32(load32(mem, uint64(uint32(v3))+296))
 											v17 = t361
@@ -70926,7 +71999,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 												if v7 != 0 {
 													goto l216
 												}
-												m.Mfn2703(v3+int32(288), v19, v15, int32(297937), int32(11))
+												m.Mfn2733(v3+int32(288), v19, v15, int32(298193), int32(11))
 												mem = m.Mmemory
 												v30 = int32(-1)
 												t364 := int32(load32(mem, uint64(uint32(v3))+296))
@@ -70936,7 +72009,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 												}
 												t365 := int64(load64(mem, uint64(uint32(v3))+288))
 												v8 = t365
-												m.Mfn2703(v3+int32(288), v19, v15, int32(297948), int32(4))
+												m.Mfn2733(v3+int32(288), v19, v15, int32(298204), int32(4))
 												mem = m.Mmemory
 												v30 = int32(-1)
 												{
@@ -70970,7 +72043,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 													goto l216
 												}
 												if v8 == int64(-1) {
-													m.Mfn373(int32(457264), int32(25), int32(457292))
+													m.Mfn385(int32(457800), int32(25), int32(457828))
 													mem = m.Mmemory
 													panic("wasm2go: unreachable")
 												}
@@ -70997,7 +72070,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 															goto l223
 														}
 														v9 = v26 + v7
-														v4 = v7 + int32(459414)
+														v4 = v7 + int32(459950)
 														v7 = v7 + int32(1)
 														t371 := int32(mem[uint64(uint32(v9))])
 														v9 = t371
@@ -71026,7 +72099,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 											l223:
 												t376 := int32(load32(mem, uint64(uint32(v19))+8))
 												t377 := int32(load32(mem, uint64(uint32(v19))+12))
-												m.Mfn524(v3+int32(288), t376, t377)
+												m.Mfn537(v3+int32(288), t376, t377)
 												mem = m.Mmemory
 												t378 := int32(load32(mem, uint64(uint32(v3))+288))
 												if t378 != 0 {
@@ -71048,7 +72121,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 													goto l221
 												l226:
 													v9 = v26 + v7
-													v4 = v7 + int32(459424)
+													v4 = v7 + int32(459960)
 													v7 = v7 + int32(1)
 													t381 := int32(mem[uint64(uint32(v9))])
 													v9 = t381
@@ -71069,9 +72142,9 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 												}
 											}
 										l221:
-											m.Mfn853(v3+int32(288), v6, v29)
+											m.Mfn865(v3+int32(288), v6, v29)
 											mem = m.Mmemory
-											m.Mfn650(v3 + int32(288))
+											m.Mfn663(v3 + int32(288))
 											mem = m.Mmemory
 											store32(mem, uint64(uint32(v21))+4, uint32(v12))
 											store32(mem, uint64(uint32(v21)), uint32(v11))
@@ -71094,7 +72167,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 									v7 = t387
 									t388 := int32(load32(mem, uint64(uint32(v7))+32))
 									t389 := int32(load32(mem, uint64(uint32(v7+int32(36)))))
-									m.Mfn815(t388, t389, int32(0))
+									m.Mfn827(t388, t389, int32(0))
 									mem = m.Mmemory
 									mem[uint64(uint32(v16))+72] = byte(i32(1))
 									t390 := int32(load32(mem, uint64(uint32(v16))+12))
@@ -71215,7 +72288,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 											}
 											goto l236
 										default:
-											m.Mfn2676(v3+int32(8), v16+int32(100), v2)
+											m.Mfn2706(v3+int32(8), v16+int32(100), v2)
 											mem = m.Mmemory
 											t396 := int32(load32(mem, uint64(uint32(v3))+8))
 											if t396&int32(1) != 0 {
@@ -71234,7 +72307,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 											v26 = t399
 										}
 									l236:
-										m.Mfn2677(v3+int32(376), v26, v28)
+										m.Mfn2707(v3+int32(376), v26, v28)
 										mem = m.Mmemory
 										t400 := int32(mem[uint64(uint32(v3))+376])
 										if t400 == 0 {
@@ -71279,7 +72352,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 							l244:
 								mem[uint64(uint32(v16))+16] = byte(v7)
 							l247:
-								t429 := m.Mfn708(v10, v2)
+								t429 := m.Mfn720(v10, v2)
 								mem = m.Mmemory
 								if t429 != 0 {
 									goto l248
@@ -71293,7 +72366,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 							v9 = int32(6)
 							goto l20
 						l163:
-							t430 := m.Mfn156(int32(11), int32(508328), int32(60), int32(508388), int32(82))
+							t430 := m.Mfn157(int32(11), int32(508896), int32(60), int32(508956), int32(82))
 							mem = m.Mmemory
 							v22 = t430
 						}
@@ -71324,7 +72397,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 						v18 = int32(-1)
 					}
 				l249:
-					m.Mfn713(v1 + int32(264))
+					m.Mfn725(v1 + int32(264))
 					mem = m.Mmemory
 					{
 						t439 := int32(mem[uint64(uint32(v1))+312])
@@ -71346,7 +72419,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 					store32(mem, uint64(uint32(v3))+144, uint32(t443))
 					t444 := int32(mem[uint64(uint32(v3))+368])
 					mem[uint64(uint32(v3))+148] = byte(t444)
-					m.Mfn2625(v20)
+					m.Mfn2655(v20)
 					mem = m.Mmemory
 					t445 := int32(load32(mem, uint64(uint32(v1))+24))
 					v7 = t445
@@ -71359,7 +72432,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 											goto l252
 										}
 										t446 := int32(load32(mem, uint64(uint32(v7+int32(212)))))
-										t447 := m.Mfn2681(t446)
+										t447 := m.Mfn2711(t446)
 										mem = m.Mmemory
 										v22 = t447
 										t448 := int32(load32(mem, uint64(uint32(v1))+24))
@@ -71387,18 +72460,18 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 								l253:
 									t449 := int32(load32(mem, uint64(uint32(v1))+28))
 									v4 = t449
-									m.Mfn2704(v7)
+									m.Mfn2734(v7)
 									mem = m.Mmemory
 									t450 := int32(mem[uint64(uint32(v7))+40])
 									v9 = t450
 									mem[uint64(uint32(v7))+40] = byte(i32(1))
 									mem[uint64(uint32(v3))+376] = byte(v9)
 									if v9 == int32(1) {
-										m.Mfn277(v3+int32(376), int32(154268), int32(587316), int32(587348))
+										m.Mfn278(v3+int32(376), int32(154495), int32(587828), int32(587860))
 										mem = m.Mmemory
 										panic("wasm2go: unreachable")
 									}
-									t451 := m.Mfn706()
+									t451 := m.Mfn718()
 									mem = m.Mmemory
 									store64(mem, uint64(uint32(v7))+72, uint64(t451))
 									store64(mem, uint64(uint32(v7))+64, uint64(1))
@@ -71418,7 +72491,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 									}
 								}
 							l258:
-								t456 := m.Mfn706()
+								t456 := m.Mfn718()
 								mem = m.Mmemory
 								v33 = t456
 								{
@@ -71566,7 +72639,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 								if v26 != 0 {
 									p494 = v20
 								}
-								m.Mfn2675(t475, t476, p493, p494)
+								m.Mfn2705(t475, t476, p493, p494)
 								mem = m.Mmemory
 							}
 						l259:
@@ -71578,7 +72651,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 								{
 									{
 										if v16 == int32(1) {
-											m.Mfn277(v3+int32(376), int32(154268), int32(587316), int32(587348))
+											m.Mfn278(v3+int32(376), int32(154495), int32(587828), int32(587860))
 											mem = m.Mmemory
 											panic("wasm2go: unreachable")
 										}
@@ -71599,15 +72672,15 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 									l265:
 										t496 := v3 + int32(376)
 										v20 = v7 + int32(120)
-										t497 := m.Mfn706()
+										t497 := m.Mfn718()
 										mem = m.Mmemory
 										t498 := v20
 										v34 = t497
-										m.Mfn2399(t496, t498, v34)
+										m.Mfn2429(t496, t498, v34)
 										mem = m.Mmemory
 										v24 = int64(uint32(v13))<<32 | int64(uint32(v22))
 										if v24 == int64(-1) {
-											m.Mfn373(int32(572333), int32(30), int32(0x8bbcc))
+											m.Mfn385(int32(572837), int32(30), int32(572868))
 											mem = m.Mmemory
 											panic("wasm2go: unreachable")
 										}
@@ -71678,7 +72751,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 											if p511 != 0 {
 												goto l269
 											}
-											m.Mfn2399(v3+int32(376), v20, v34)
+											m.Mfn2429(v3+int32(376), v20, v34)
 											mem = m.Mmemory
 											t513 := int32(load32(mem, uint64(uint32(v3))+384))
 											t514 := int64(load64(mem, uint64(uint32(v3))+376))
@@ -71704,21 +72777,21 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 										store32(mem, uint64(uint32(v7))+128, uint32(v17))
 										store64(mem, uint64(uint32(v7))+120, uint64(v24))
 									l270:
-										t518 := m.Mfn706()
+										t518 := m.Mfn718()
 										mem = m.Mmemory
 										store64(mem, uint64(uint32(v7))+56, uint64(t518))
 										store64(mem, uint64(uint32(v7))+48, uint64(1))
 										goto l271
 									}
 								l267:
-									m.Mfn373(int32(572333), int32(30), int32(0x8bbcc))
+									m.Mfn385(int32(572837), int32(30), int32(572868))
 									mem = m.Mmemory
 									panic("wasm2go: unreachable")
 								l264:
 									if uint32(v16) <= uint32(500) {
 										goto l271
 									}
-									t519 := m.Mfn706()
+									t519 := m.Mfn718()
 									mem = m.Mmemory
 									store64(mem, uint64(uint32(v7))+72, uint64(t519))
 									store64(mem, uint64(uint32(v7))+64, uint64(1))
@@ -71746,7 +72819,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 									t522 := int32(load32(mem, uint64(uint32(v7))+180))
 									v16 = t522
 								l275:
-									m.Mfn2626(v16)
+									m.Mfn2656(v16)
 									mem = m.Mmemory
 									v16 = v16 + int32(48)
 									v20 = v20 + int32(-1)
@@ -71760,7 +72833,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 								if v16 == 0 {
 									goto l272
 								}
-								_ = m.Mfn862(v16 + int32(8))
+								_ = m.Mfn874(v16 + int32(8))
 								mem = m.Mmemory
 							}
 						l272:
@@ -71776,7 +72849,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 								mem[uint64(uint32(v16))+40] = byte(i32(1))
 								mem[uint64(uint32(v3))+376] = byte(v7)
 								if v7 == int32(1) {
-									m.Mfn277(v3+int32(376), int32(154268), int32(587316), int32(587348))
+									m.Mfn278(v3+int32(376), int32(154495), int32(587828), int32(587860))
 									mem = m.Mmemory
 									panic("wasm2go: unreachable")
 								}
@@ -71794,7 +72867,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 								}
 								mem[uint64(uint32(v1))+41] = byte(i32(0))
 								memory_copy(mem, uint32(v3+int32(376)), uint32(v1+int32(60)), uint32(40))
-								t528 := m.Mfn706()
+								t528 := m.Mfn718()
 								mem = m.Mmemory
 								v25 = t528
 								{
@@ -71804,7 +72877,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 									if v26 != t530 {
 										goto l279
 									}
-									m.Mfn2705(v16 + int32(176))
+									m.Mfn2735(v16 + int32(176))
 									mem = m.Mmemory
 								}
 							l279:
@@ -71838,7 +72911,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 					store32(mem, uint64(uint32(v3))+328, uint32(0))
 					store32(mem, uint64(uint32(v3))+324, uint32(v7))
 					store32(mem, uint64(uint32(v3))+320, uint32(v20))
-					m.Mfn2516(v3+int32(376), v3+int32(320))
+					m.Mfn2546(v3+int32(376), v3+int32(320))
 					mem = m.Mmemory
 					{
 						t538 := int32(mem[uint64(uint32(v3))+376])
@@ -71855,7 +72928,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 						goto l281
 					}
 				l280:
-					m.Mfn2325(v3 + int32(376) | int32(4))
+					m.Mfn2354(v3 + int32(376) | int32(4))
 					mem = m.Mmemory
 					v7 = int32(0)
 				l281:
@@ -71877,7 +72950,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 						if t547 == 0 {
 							goto l282
 						}
-						m.Mfn2626(v1 + int32(60))
+						m.Mfn2656(v1 + int32(60))
 						mem = m.Mmemory
 					}
 				l282:
@@ -71889,7 +72962,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 						goto l43
 					}
 					t549 := int32(load32(mem, uint64(uint32(v1+int32(20)))))
-					m.Mfn1000(v20, t549)
+					m.Mfn1011(v20, t549)
 					mem = m.Mmemory
 					goto l43
 				}
@@ -71898,7 +72971,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 				if t550 == 0 {
 					goto l96
 				}
-				m.Mfn2626(v1 + int32(60))
+				m.Mfn2656(v1 + int32(60))
 				mem = m.Mmemory
 			}
 		l96:
@@ -71910,7 +72983,7 @@ func (m *Module) Mfn2695(v0, v1, v2 int32) {
 				goto l43
 			}
 			t552 := int32(load32(mem, uint64(uint32(v1+int32(20)))))
-			m.Mfn1000(v20, t552)
+			m.Mfn1011(v20, t552)
 			mem = m.Mmemory
 		}
 	l43:
@@ -71945,10 +73018,10 @@ l20:
 	m.Mg0 = v3 + int32(1984)
 }
 
-func fn590(v0, v1 int32) int32 {
+func fn603(v0, v1 int32) int32 {
 	return int32(0)
 }
-func fn933(v0 int32) int32 {
+func fn944(v0 int32) int32 {
 	var v1 int32
 	if uint32(v0+int32(-8192)) < uint32(12) {
 		goto l0
@@ -71979,96 +73052,96 @@ l0:
 l2:
 	return v1
 }
-func fn1242(v0, v1 int32) {
+func fn1263(v0, v1 int32) {
 }
-func fn1245(v0 int32) int32 {
+func fn1266(v0 int32) int32 {
 	return int32(-2)
 }
-func fn1246(v0, v1 int32) int64 {
+func fn1267(v0, v1 int32) int64 {
 	return int64(1)
 }
-func fn1247(v0, v1, v2 int32) {
+func fn1268(v0, v1, v2 int32) {
 }
-func fn1248(v0, v1, v2 int32) {
+func fn1269(v0, v1, v2 int32) {
 }
-func fn1249(v0, v1 int32) int32 {
+func fn1270(v0, v1 int32) int32 {
 	return int32(1)
 }
-func fn1251(v0, v1 int32) {
+func fn1272(v0, v1 int32) {
 }
-func fn1253(v0 int32, v1 int64) {
+func fn1274(v0 int32, v1 int64) {
 }
-func fn1254(v0 int32, v1 int64) int32 {
+func fn1275(v0 int32, v1 int64) int32 {
 	return int32(0)
 }
-func fn1258(v0, v1 int32, v2 float64) {
+func fn1279(v0, v1 int32, v2 float64) {
 }
-func fn3331(v0 int32) int32 {
+func fn3365(v0 int32) int32 {
 	return int32(0)
 }
-func fn3371(v0 int32) int64 {
+func fn3405(v0 int32) int64 {
 	return int64(-1)
 }
-func fn3372(v0, v1, v2 int32) {
+func fn3406(v0, v1, v2 int32) {
 }
-func fn3373(v0, v1, v2 int32, v3 int64) {
+func fn3407(v0, v1, v2 int32, v3 int64) {
 }
-func fn3375(v0, v1 int32) int32 {
+func fn3409(v0, v1 int32) int32 {
 	return int32(0)
 }
-func fn3376(v0, v1, v2, v3, v4 int32) int32 {
+func fn3410(v0, v1, v2, v3, v4 int32) int32 {
 	return int32(1)
 }
-func fn3414(v0, v1 int32) int32 {
+func fn3448(v0, v1 int32) int32 {
 	return int32(1)
 }
-func fn3667(v0, v1, v2 int32) {
+func fn3701(v0, v1, v2 int32) {
 }
-func fn3668(v0, v1, v2 int32, v3 int64) {
+func fn3702(v0, v1, v2 int32, v3 int64) {
 }
-func fn3670(v0, v1 int32) int32 {
+func fn3704(v0, v1 int32) int32 {
 	return int32(0)
 }
-func fn3671(v0, v1 int32) int32 {
+func fn3705(v0, v1 int32) int32 {
 	return int32(0)
 }
-func fn3672(v0, v1, v2, v3, v4 int32) int32 {
+func fn3706(v0, v1, v2, v3, v4 int32) int32 {
 	return int32(1)
 }
-func fn3792(v0, v1, v2 int32) {
+func fn3824(v0, v1, v2 int32) {
 }
-func fn3819() {
+func fn3851() {
 	panic("wasm2go: unreachable")
 }
-func fn3868(v0, v1 int32) {
+func fn3900(v0, v1 int32) {
 }
-func fn3869(v0, v1 int32) int32 {
+func fn3901(v0, v1 int32) int32 {
 	return int32(0)
 }
-func fn3870(v0, v1 int32) int32 {
+func fn3902(v0, v1 int32) int32 {
 	return int32(0)
 }
-func fn3871(v0 int32) int32 {
+func fn3903(v0 int32) int32 {
 	return int32(-2)
 }
-func fn3872(v0, v1 int32) int64 {
+func fn3904(v0, v1 int32) int64 {
 	return int64(57005)
 }
-func fn3873(v0, v1, v2 int32) {
+func fn3905(v0, v1, v2 int32) {
 }
-func fn3874(v0, v1, v2 int32) {
+func fn3906(v0, v1, v2 int32) {
 }
-func fn3875(v0, v1 int32) int32 {
+func fn3907(v0, v1 int32) int32 {
 	return int32(1)
 }
-func fn3876(v0, v1 int32) {
+func fn3908(v0, v1 int32) {
 }
-func fn3878(v0 int32, v1 int64) {
+func fn3910(v0 int32, v1 int64) {
 }
-func fn3879(v0 int32, v1 int64) int32 {
+func fn3911(v0 int32, v1 int64) int32 {
 	return int32(0)
 }
-func fn3896(v0 float64) float64 {
+func fn3929(v0 float64) float64 {
 	var v1 int64
 	var v2 int32
 	{
