@@ -5,7 +5,7 @@ import { actByTokens, checkExpiry } from "./common.js";
 import { DEFAULTS, expirationOf, type Timing } from "./resources.js";
 
 /** What redlock subtracts from each duration for the precision of Redis's expiry, in ms. */
-const PRECISION_MS = 2;
+const EXPIRY_PRECISION_MS = 2;
 
 /** One call of `extend`. Times are in ms. @internal */
 export interface Extension {
@@ -49,7 +49,8 @@ export async function extendAll(
     const start = Date.now();
     const results = running.get(value) ?? new Set();
     if (action === TokenAction.SET) {
-        const earliest = expirationOf(start, duration * (1 - DEFAULTS.driftFactor) - PRECISION_MS, duration, timing);
+        const shortest = duration * (1 - DEFAULTS.driftFactor) - EXPIRY_PRECISION_MS;
+        const earliest = expirationOf(start, shortest, duration, timing);
         for (const earlier of [lock, ...results]) {
             earlier.expiration = Math.min(earlier.expiration, earliest);
         }

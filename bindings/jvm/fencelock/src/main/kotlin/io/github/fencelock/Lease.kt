@@ -298,7 +298,7 @@ public class Lease internal constructor(
     }
 
     /** Releases a lease that a transaction has kept until its end. */
-    internal fun releaseNow() = awaitReleaseBlocking(requestRelease(mayBlock(), isScopeEnd = false))
+    internal fun releaseAfterTransaction() = awaitReleaseBlocking(requestRelease(mayBlock(), isScopeEnd = false))
 
     /**
      * Undoes an acquire whose lease the program never received. A lease that a transaction has lent goes back to that

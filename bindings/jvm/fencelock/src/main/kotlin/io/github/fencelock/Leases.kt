@@ -150,7 +150,7 @@ public class Leases internal constructor(private val leases: List<Lease>) :
     }
 
     /** Releases leases that a transaction has kept until its end. */
-    internal fun releaseNow() {
+    internal fun releaseAfterTransaction() {
         requestRelease(mayBlock(), isScopeEnd = false).join()?.let { throw it }
     }
 

@@ -35,7 +35,7 @@ internal class SpringTransaction private constructor(
     /**
      * Whether this may be a container's JTA transaction, in which Spring calls `afterCommit` before the real commit.
      */
-    private val mayBeOfContainer = manager == null && activeHolders().isEmpty()
+    private val mayBeOfContainer = manager == null && activeResources().isEmpty()
 
     /** A container's transaction may write even if the method that has joined it is read-only. */
     private val isReadOnly =
@@ -85,7 +85,7 @@ internal class SpringTransaction private constructor(
     /** Whether a write can wait for the commit. Only such a transaction keeps locks. */
     val defersWrites: Boolean
         get() = !isReadOnly &&
-            (resource?.let(::listOf) ?: activeHolders()).let { it.isEmpty() || !it.all(::autocommits) }
+            (resource?.let(::listOf) ?: activeResources()).let { it.isEmpty() || !it.all(::autocommits) }
 
     /** The lease of the `@Locked` method that ends with this transaction, and the outer transactions that it is in. */
     private var ownLease: Pair<Lease, List<SpringTransaction>>? = null
@@ -229,7 +229,7 @@ internal class SpringTransaction private constructor(
         }
 
         override fun afterCommit() {
-            hasCommittedNothing = !isReported && activeHolders().any { postgresState(it) == "OPEN" }
+            hasCommittedNothing = !isReported && activeResources().any { postgresState(it) == "OPEN" }
             if (!mayBeOfContainer && !hasCommittedNothing) finish(isCommitted = true)
         }
 
@@ -290,7 +290,7 @@ internal class SpringTransaction private constructor(
             val known = all().filter { (it.isCurrent && !(it.isOver && it.isReported)) || it.isJoinedBy(it.manager) }
             if (known.isNotEmpty() || TransactionSynchronizationManager.isSynchronizationActive()) return known
             // Spring runs `afterCompletion` hooks and listeners without synchronization, on the finished connection.
-            if (activeHolders().isEmpty()) return emptyList()
+            if (activeResources().isEmpty()) return emptyList()
             return listOf(SpringTransaction(null, null).also { it.isOver = true })
         }
 
@@ -302,7 +302,7 @@ internal class SpringTransaction private constructor(
         fun writable(): List<SpringTransaction> {
             val (over, open) = bound().partition { it.isOver }
             val ofHooks = stacks.get().filter { known ->
-                known.isOfHooks && activeHolders().any { it === known.holderOfHooks }
+                known.isOfHooks && activeResources().any { it === known.holderOfHooks }
             }
             if (over.isEmpty() || ofHooks.isNotEmpty()) return open + ofHooks
             val holder = finishedConnection()?.takeUnless { postgresState(it) == "IDLE" }
@@ -315,7 +315,7 @@ internal class SpringTransaction private constructor(
         }
 
         /** Returns the holder of a JDBC connection that is still bound, and belongs to no open transaction. */
-        private fun finishedConnection(): Any? = activeHolders().find { holder ->
+        private fun finishedConnection(): Any? = activeResources().find { holder ->
             stacks.get().none { it.resource === holder && !it.isOver } && connectionOf(holder) != null
         }
 
@@ -350,7 +350,7 @@ internal class SpringTransaction private constructor(
             return TransactionSynchronizationManager.getResource(factory)
         }
 
-        private fun activeHolders() = TransactionSynchronizationManager.getResourceMap().values.filter(::isActive)
+        private fun activeResources() = TransactionSynchronizationManager.getResourceMap().values.filter(::isActive)
 
         /**
          * Whether the holder of a connection or session is in a transaction, by the test that Spring's own managers

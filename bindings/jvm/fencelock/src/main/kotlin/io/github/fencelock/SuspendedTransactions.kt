@@ -9,7 +9,7 @@ internal class SuspendedTransactions(suspended: List<SpringTransaction>) {
     private val keepers = suspended.mapNotNull { it.keptIfAny }
 
     /** Throws a [WouldDeadlockException] if a request for this lock would wait for one of the transactions. */
-    fun checkNoneBlocks(lock: Lock) {
+    fun checkNoDeadlock(lock: Lock) {
         if (keepers.isEmpty()) return
         val canServe = canServe(lock) ?: return
         // If the kept lease matches this request but not an exclusive one, it is a read lock or a semaphore's slot. The

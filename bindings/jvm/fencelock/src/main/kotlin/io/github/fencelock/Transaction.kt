@@ -108,7 +108,9 @@ internal class Transaction {
         // would report nothing if it is closed.
         for (set in free.groupBy(Lease::events).values) {
             // A single lease is released by itself, which is faster as it can use the thread's own connection.
-            loggingFailure("release a lock") { set.singleOrNull()?.releaseNow() ?: Leases(set).releaseNow() }
+            loggingFailure("release a lock") {
+                set.singleOrNull()?.releaseAfterTransaction() ?: Leases(set).releaseAfterTransaction()
+            }
         }
         if (successor != null && successor in unended) return postponed.forEach(successor::postpone)
         postponed.forEach { loggingFailure("finish a postponed call", it) }

@@ -18,7 +18,7 @@ internal fun beginInTransactions(
     val ofHooks = Transaction.lendingToHooks()
     if (open.isEmpty() && ofHooks.isEmpty()) return null
     val (joined, suspended) = open.partition { it in bound }
-    locks.forEach(SuspendedTransactions(suspended)::checkNoneBlocks)
+    locks.forEach(SuspendedTransactions(suspended)::checkNoDeadlock)
     for (transaction in joined) locks.forEach(transaction::noteAcquire)
     return TransactionAcquire(joined.mapNotNull { it.keptIfAny } + ofHooks, locks, timeout)
 }
