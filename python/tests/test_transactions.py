@@ -19,7 +19,7 @@ import redis
 import sqlalchemy
 from asgiref.sync import SyncToAsync, async_to_sync, sync_to_async
 from django.core.handlers.base import BaseHandler
-from django.db import IntegrityError, connection, transaction
+from django.db import IntegrityError, connection, connections, transaction
 from django.http import HttpResponse
 from django.test import RequestFactory, TestCase
 from django.utils.decorators import method_decorator
@@ -375,6 +375,60 @@ def test_only_the_database_that_is_used_under_a_lock_keeps_it(
                 USES[use](cursor)
             assert is_taken(client)
         assert not is_taken(client)
+
+
+DRIVER: dict[str, Callable[[], Any]] = {
+    "connection": lambda: connection.connection,
+    "cursor": lambda: connection.cursor().cursor,
+    "cursor's connection": lambda: connection.cursor().connection,
+}
+
+
+@pytest.mark.parametrize("way", DRIVER)
+def test_a_driver_that_the_program_has_kept_counts_under_later_locks(
+    client: fencelock.Client, way: str
+) -> None:
+    read()
+    driver = DRIVER[way]()
+    for _ in range(2):
+        with transaction.atomic():
+            with client.lock("a"):
+                driver.execute(INSERT)
+            assert is_taken(client)
+
+
+@pytest.mark.parametrize("is_debug", [False, True])
+def test_djangos_own_use_of_the_driver_keeps_no_lock(
+    client: fencelock.Client, monkeypatch: pytest.MonkeyPatch, is_debug: bool
+) -> None:
+    connection.connection  # noqa: B018
+    connection.close()
+    monkeypatch.setattr(connections["default"], "force_debug_cursor", is_debug)
+
+    def work() -> None:
+        with transaction.atomic(), connection.cursor() as cursor:
+            transaction.atomic(pay)()
+            cursor.execute("SELECT %s", [1])
+            assert list(cursor) == [(1,)]
+            client.lock("a").acquire().release()
+            assert not is_taken(client)
+
+    roll_back()
+    connection.close_if_unusable_or_obsolete()
+    with transaction.atomic():
+        transaction.on_commit(work)
+    work()
+
+
+def test_another_thread_releases_a_lock_into_its_holders_transaction(
+    client: fencelock.Client,
+) -> None:
+    with transaction.atomic(), ThreadPoolExecutor(1) as pool:
+        lease = client.lock("a").acquire()
+        pay()
+        pool.submit(lease.release).result()
+        assert is_taken(client)
+    assert not is_taken(client)
 
 
 def test_a_read_only_transaction_keeps_no_lock(client: fencelock.Client) -> None:

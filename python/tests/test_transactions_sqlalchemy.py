@@ -110,6 +110,25 @@ def test_a_session_that_has_written_keeps_only_the_locks_that_it_is_used_under(
         assert is_kept(client, uses[use]) == (use != "none")
 
 
+@pytest.mark.parametrize("has_cursor", [False, True])
+def test_a_cursor_from_before_the_transaction_counts_under_each_lock(
+    client: fencelock.Client, engine: Engine, has_cursor: bool
+) -> None:
+    with engine.execution_options(isolation_level="SERIALIZABLE").connect() as connection:
+        cursor = connection.connection.cursor() if has_cursor else None
+        for _ in range(2):
+            with connection.begin():
+                connection.execute(UPDATE)
+                assert is_kept(client, lambda: cursor and cursor.execute(UPDATE.text)) == has_cursor
+
+
+def test_the_driver_of_a_read_only_connection_keeps_no_lock(
+    client: fencelock.Client, engine: Engine
+) -> None:
+    with Session(engine.execution_options(postgresql_readonly=True)) as session:
+        assert not is_kept(client, lambda: raw_cursor(session).execute("SELECT 1"))
+
+
 def test_a_listener_that_reads_the_connections_info_is_no_write(
     client: fencelock.Client, engine: Engine
 ) -> None:
@@ -161,7 +180,13 @@ def test_a_statement_only_reads(sql: str) -> None:
 
 @pytest.mark.parametrize(
     "sql",
-    ["-- select\nupdate a set b = 1", "WITH a AS (DELETE FROM b) SELECT 1", "SELECT 1; CALL pay()"],
+    [
+        "-- select\nupdate a set b = 1",
+        "WITH a AS (DELETE FROM b) SELECT 1",
+        "SELECT 1; CALL pay()",
+        "SELECT * INTO b FROM a",
+        "select * into b from a",
+    ],
 )
 def test_a_statement_may_write(sql: str) -> None:
     assert is_write(sql)
@@ -525,6 +550,61 @@ def test_a_task_that_outlives_the_lock_has_its_transaction_to_itself(
                     await work()
             assert not client.list()
             assert bool(client.inspect("a@1:done").holders) == (kind == "once")
+
+    asyncio.run(main())
+
+
+def test_a_middlewares_lock_lasts_until_a_dependency_commits(
+    client: fencelock.Client, url: str, engine: Engine
+) -> None:
+    app, taken, has_released = FastAPI(), [], asyncio.Event()
+
+    async def open_session() -> AsyncIterator[Session]:
+        with Session(engine) as session, session.begin():
+            yield session
+            await has_released.wait()
+            taken.append(is_taken(client))
+
+    @app.post("/")
+    def pay(session: Annotated[Session, Depends(open_session)]) -> None:
+        deposit(session)
+
+    async def ignore(*_message: object) -> Any:
+        pass
+
+    async def request() -> None:
+        async def hold(request: Any, call_next: Any) -> Any:
+            async with locks.lock("a"):
+                response = await call_next(request)
+            has_released.set()
+            return response
+
+        async with fencelock.aio.connect(url) as locks:
+            app.middleware("http")(hold)
+            scope = {"type": "http", "method": "POST", "path": "/", "query_string": b""}
+            await app(scope | {"headers": []}, ignore, ignore)
+            assert (taken, is_taken(client)) == ([True], False)
+
+    asyncio.run(request())
+
+
+def test_an_older_task_works_in_the_holders_session(
+    client: fencelock.Client, url: str, engine: Engine
+) -> None:
+    async def main() -> None:
+        async with fencelock.aio.connect(url) as locks:
+            with Session(engine) as session:
+                may_begin = asyncio.Event()
+
+                async def work() -> None:
+                    await may_begin.wait()
+                    deposit(session)
+
+                task = asyncio.create_task(work())
+                async with locks.lock("a"):
+                    may_begin.set()
+                    await task
+                assert is_taken(client)
 
     asyncio.run(main())
 

@@ -13,12 +13,13 @@ from __future__ import annotations
 
 import re
 import threading
+from collections.abc import Iterator
 from contextvars import ContextVar
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.backends.utils import CursorWrapper
+from django.db.backends.utils import CursorDebugWrapper, CursorWrapper
 from django.db.transaction import Atomic
 
 from fencelock._frameworks._statements import is_aborted, is_read_only, is_write
@@ -40,6 +41,19 @@ _COMMITTED: Final = "_fencelock_committed"
 
 A connection lacks the attribute until this module has seen a transaction begin or end.
 """
+
+_IS_EXPOSED: Final = "_fencelock_is_exposed"
+"""The attribute of a connection that is true once the program has got an object of the driver.
+
+The statements on that can't be seen, and the program may keep it. So until the connection is
+replaced, its transactions count as used under each lock. Django reads the same attributes, so the
+hooks of its methods restore this one.
+"""
+
+_RUNS_HOOKS: Final = "run_commit_hooks_on_set_autocommit_on"
+
+_RESULTS: Final = CursorWrapper.WRAP_ERROR_ATTRS | {"close", "description", "lastrowid", "rowcount"}
+"""The attributes of a driver's cursor that give the program no way to send a statement."""
 
 _ACCESS_MODE: Final = re.compile(r"\s*SET\s+TRANSACTION\b.*\bREAD\s+(?:(ONLY)|WRITE)", re.I)
 
@@ -108,6 +122,8 @@ class _DjangoTransaction(_InThread):
 
     def find_keepers(self, key: LockKey, began: float) -> list[Transaction]:
         connection = self._connection
+        if vars(connection).get(_IS_EXPOSED):
+            self.note_use()
         # Without this transaction, an `atomic` block under the lock would have run its hooks there.
         has_hooks = self.last_hook > began and _last_begin.get() > began
         if not (has_hooks and connection.in_atomic_block and connection.commit_on_exit):
@@ -144,11 +160,29 @@ def _open_record(connection: Any) -> _DjangoTransaction:
     return transaction
 
 
+def _call_unexposed(method: Any, connection: Any, *args: Any, **kwargs: Any) -> Any:
+    """Calls a method of Django whose use of the driver is not the program's."""
+    was_exposed = (state := vars(connection)).get(_IS_EXPOSED)
+    try:
+        return method(connection, *args, **kwargs)
+    finally:
+        state[_IS_EXPOSED] = was_exposed and state[_IS_EXPOSED]
+
+
+def _call_cursor_unexposed(method: Any, cursor: Any, *args: Any, **kwargs: Any) -> Any:
+    was_exposed = (state := vars(cursor.db)).get(_IS_EXPOSED)
+    try:
+        return method(cursor, *args, **kwargs)
+    finally:
+        state[_IS_EXPOSED] = was_exposed
+
+
 def _check(connection: Any) -> None:
     try:
         if (transaction := vars(connection).get(_RECORD)) is not None:
             transaction.check()
-            transaction.is_aborted = bool(transaction.jobs and is_aborted(connection.connection))
+            driver_connection = vars(connection)["connection"]
+            transaction.is_aborted = bool(transaction.jobs and is_aborted(driver_connection))
         before_commit(connection)
     except BaseException:
         # `atomic` rolls back only after a `DatabaseError`.
@@ -177,7 +211,7 @@ def _commit(method: Any, connection: Any) -> None:
     connection.validate_no_atomic_block()
     _check(connection)
     try:
-        method(connection)
+        _call_unexposed(method, connection)
     except BaseException:
         _end(connection, has_committed=False)
         raise
@@ -192,7 +226,7 @@ def _rollback(method: Any, connection: Any) -> None:
 def _close(method: Any, connection: Any) -> None:
     connection.validate_thread_sharing()
     try:
-        method(connection)
+        _call_unexposed(method, connection)
     finally:
         _end(connection, has_committed=False)
 
@@ -209,9 +243,14 @@ def _set_autocommit(
     if is_commit:
         _check(connection)
     committed, state[_COMMITTED] = state.get(_COMMITTED), None
+    # Django would run the hooks of a committed transaction, which are the program's code.
+    has_hooks = autocommit and state[_RUNS_HOOKS]
+    if has_hooks:
+        state[_RUNS_HOOKS] = False
     try:
-        # This runs the hooks of a committed transaction.
-        method(connection, autocommit, is_atomic)
+        _call_unexposed(method, connection, autocommit, is_atomic)
+        if has_hooks:
+            connection.run_and_clear_commit_hooks()
     finally:
         if committed is not None:
             committed.end_hooks()
@@ -236,7 +275,7 @@ def _on_commit(method: Any, connection: Any, *args: Any, **kwargs: Any) -> None:
 def _execute(method: Any, cursor: Any, *args: Any, **kwargs: Any) -> Any:
     connection = cursor.db
     if connection.autocommit or connection.closed_in_transaction:
-        return method(cursor, *args, **kwargs)
+        return _call_cursor_unexposed(method, cursor, *args, **kwargs)
     transaction, sql = _open_record(connection), args[0] if args else None
     _callers.enter(transaction, threading.get_ident())
     transaction.note_use()
@@ -246,31 +285,48 @@ def _execute(method: Any, cursor: Any, *args: Any, **kwargs: Any) -> Any:
             transaction.is_read_only = bool(mode[1])
     transaction.note_statement(sql)
     try:
-        return method(cursor, *args, **kwargs)
+        return _call_cursor_unexposed(method, cursor, *args, **kwargs)
     finally:
         transaction.note_idle()
 
 
 def _get_driver_connection(connection: Any) -> Any:
-    """Counts the driver's connection as a use, as the statements on it can't be seen."""
     state = vars(connection)
-    if (transaction := state.get(_RECORD)) is not None:
-        transaction.last_use = next(clock)
-    elif state.get("in_atomic_block") and not state["closed_in_transaction"]:
-        _open_record(connection).note_use()
+    state[_IS_EXPOSED] = state.get("connection") is not None
+    if state.get("in_atomic_block") and _RECORD not in state and not state["closed_in_transaction"]:
+        _open_record(connection)
     return state.get("connection")
 
 
 def _set_driver_connection(connection: Any, driver_connection: object) -> None:
-    vars(connection)["connection"] = driver_connection
+    vars(connection).update({"connection": driver_connection, _IS_EXPOSED: False})
+
+
+def _get_driver_cursor(cursor: Any) -> Any:
+    _get_driver_connection(cursor.db)
+    return vars(cursor)["cursor"]
+
+
+def _set_driver_cursor(cursor: Any, driver_cursor: object) -> None:
+    vars(cursor)["cursor"] = driver_cursor
 
 
 def _get_from_driver_cursor(method: Any, cursor: Any, name: str) -> Any:
-    """Counts the methods of the driver's cursor as a use, such as psycopg's `copy`."""
+    """Counts a fetch as a use. Other attributes, such as psycopg's `copy`, expose the driver."""
     # `copy.copy` looks attributes up before it has set any.
-    if (connection := vars(cursor).get("db")) is not None:
-        _get_driver_connection(connection)
-    return method(cursor, name)
+    if "db" not in vars(cursor):
+        raise AttributeError(name)
+    if name not in _RESULTS:
+        return method(cursor, name)
+    if (transaction := vars(cursor.db).get(_RECORD)) is not None:
+        transaction.last_use = next(clock)
+    return _call_cursor_unexposed(method, cursor, name)
+
+
+def _iterate(_method: Any, cursor: Any) -> Iterator[Any]:
+    """Does what Django's generator does, without exposing the driver's cursor."""
+    with cursor.db.wrap_database_errors:
+        yield from vars(cursor)["cursor"]
 
 
 install(
@@ -279,10 +335,17 @@ install(
     (BaseDatabaseWrapper, "close", _close),
     (BaseDatabaseWrapper, "set_autocommit", _set_autocommit),
     (BaseDatabaseWrapper, "on_commit", _on_commit),
+    (BaseDatabaseWrapper, "_cursor", _call_unexposed),
+    (BaseDatabaseWrapper, "get_autocommit", _call_unexposed),
+    (BaseDatabaseWrapper, "close_if_unusable_or_obsolete", _call_unexposed),
     (Atomic, "__enter__", _enter_atomic),
     (CursorWrapper, "_execute_with_wrappers", _execute),
     (CursorWrapper, "callproc", _execute),
     (CursorWrapper, "__getattr__", _get_from_driver_cursor),
+    (CursorWrapper, "__iter__", _iterate),
+    (CursorDebugWrapper, "execute", _call_cursor_unexposed),
+    (CursorDebugWrapper, "executemany", _call_cursor_unexposed),
 )
+CursorWrapper.cursor = property(_get_driver_cursor, _set_driver_cursor)
 BaseDatabaseWrapper.connection = property(_get_driver_connection, _set_driver_connection)
 _kept.is_enabled = True

@@ -45,6 +45,12 @@ _CREATOR: Final = "_fencelock_creator"
 _IS_BUSY: Final = "_fencelock_is_busy"
 """The attribute of a connection that is true while SQLAlchemy itself uses the driver."""
 
+_IS_EXPOSED: Final = "_fencelock_is_exposed"
+"""The attribute of a connection that is true once the program has got the driver's connection.
+
+The program may keep that, or a cursor, and use it under any later lock and in later transactions.
+"""
+
 _RIVAL: Final = (
     "another session or connection of this thread or task keeps it until its commit, and this one "
     "can't see that one's changes; commit the first session before you acquire the lock again, use "
@@ -128,6 +134,8 @@ def transaction_of(connection: Connection) -> AlchemyTransaction | None:
         may_have_written = RECORD not in state and can_count(connection)
         transaction = state[RECORD] = AlchemyTransaction(connection)
         transaction.has_write = may_have_written
+        if state.get(_IS_EXPOSED):
+            transaction.last_use = sys.maxsize
     return transaction
 
 
@@ -152,10 +160,12 @@ def note_creator(method: Any, owner: Any, *args: Any, **kwargs: Any) -> None:
     """Wraps the constructor of connections and sessions."""
     vars(owner)[_CREATOR] = _callers.register()
     method(owner, *args, **kwargs)
+    # The engine's execution options are set through the driver's connection.
+    vars(owner).pop(_IS_EXPOSED, None)
 
 
 def _begin(method: Any, root: RootTransaction, connection: Connection) -> None:
-    method(root, connection)
+    _call_driver(connection, method, root, connection)
     vars(connection)[RECORD] = None
     note_transaction(connection, is_open=True)
 
@@ -204,10 +214,12 @@ def _execute(method: Any, connection: Connection, dialect: Any, context: Any, *a
 
 def _get_driver_connection(method: Any, connection: Connection) -> Any:
     """Counts the driver's connection as a write, as the statements on it can't be seen."""
-    if not vars(connection).get(_IS_BUSY) and (transaction := transaction_of(connection)):
-        for one in _note_use(transaction, connection, None):
-            # The program may keep a cursor, and use it under any later lock.
-            one.last_use = sys.maxsize
+    if not (state := vars(connection)).get(_IS_BUSY):
+        state[_IS_EXPOSED] = True
+        if transaction := transaction_of(connection):
+            sql = "SELECT" if connection._execution_options.get("postgresql_readonly") else None
+            for one in _note_use(transaction, connection, sql):
+                one.last_use = sys.maxsize
     return method(connection)
 
 

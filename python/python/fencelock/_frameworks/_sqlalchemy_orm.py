@@ -40,7 +40,9 @@ class _SessionTransaction(AlchemyTransaction):
     def find_counting(self) -> list[Transaction]:
         if (session := self._owner()) is None:
             return []
-        self.has_write = self.has_write or not session._is_clean()
+        # Another thread may be flushing, which sets `has_write` before the session is clean.
+        if not session._is_clean():
+            self.has_write = True
         if not self.has_write:
             return []
         # Pending changes will be written to the session's connection, and await its commit, too.

@@ -46,9 +46,10 @@ def is_write(sql: object) -> bool:
     if not isinstance(sql, str):
         return True
     if sql.startswith(("SELECT", "SAVEPOINT", "RELEASE")) and ";" not in sql:
-        return False
+        if "INTO" not in sql and "into" not in sql:
+            return False
     if sql.startswith(("INSERT", "UPDATE", "DELETE")):
         return True
     code = " ".join(_QUOTED_OR_COMMENT.sub(" ", sql).upper().split())
     words = set(_FIRST_WORD.findall(code)) - _READS
-    return bool(_CHANGE.search(code) if words == {"WITH"} else words)
+    return " INTO " in code or bool(_CHANGE.search(code) if words == {"WITH"} else words)

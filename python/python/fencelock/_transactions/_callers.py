@@ -6,6 +6,7 @@ creator. Likewise, a call in a thread pool records its submitter.
 
 from __future__ import annotations
 
+import sys
 import threading
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
@@ -116,9 +117,9 @@ It is no context variable, as `asyncio.to_thread` runs its function in another c
 latest: ContextVar[Caller | None] = ContextVar("fencelock.caller", default=None)
 """The `Caller` last registered in this context. It may be that of a parent task or thread."""
 
-type _Entries = tuple[tuple[object, ref[Transaction]], ...]
+type Entries = tuple[tuple[object, ref[Transaction]], ...]
 
-entered: ContextVar[_Entries] = ContextVar("fencelock.transactions", default=())
+entered: ContextVar[Entries] = ContextVar("fencelock.transactions", default=())
 """The transactions that the current context has used, each with its user. They may have ended.
 
 Both are needed. The context separates the requests that one thread of a pool serves. The user
@@ -141,6 +142,15 @@ def find_task(identity: Identity) -> Any:  # noqa: ANN401
     return task if hasattr(task, "done") else None
 
 
+def is_in_task_group(child: object) -> bool:
+    """Whether a task group of anyio has started this task. Like trio, it always awaits the task.
+
+    Starlette's `call_next` runs the application in such a task, and returns before that commits.
+    """
+    states = getattr(sys.modules.get("anyio._backends._asyncio"), "_task_states", {})
+    return getattr(states.get(child), "parent_id", None) is not None
+
+
 def find_own() -> Caller | None:
     """Returns the caller's record, if it has one."""
     last = latest.get()
@@ -161,11 +171,11 @@ def enter(transaction: Transaction, user: object) -> None:
         entered.set((*_without_ended(entries), entry))
 
 
-def _without_ended(entries: _Entries) -> _Entries:
+def _without_ended(entries: Entries) -> Entries:
     return tuple([entry for entry in entries if (one := entry[1]()) and not one.has_ended])
 
 
-def _find_entered_by(user: object, entries: _Entries) -> list[Transaction]:
+def _find_entered_by(user: object, entries: Entries) -> list[Transaction]:
     return [one for each, weak in entries if each == user and (one := weak()) and not one.has_ended]
 
 

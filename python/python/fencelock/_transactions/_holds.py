@@ -7,7 +7,7 @@ the holder is inside it.
 A session of SQLAlchemy may also be used in a *child*: a task or thread that the holder starts, as
 by `asyncio.gather`. A child inherits a copy of the holder's context, so it reports its uses to a
 `_Holder` that both copies share. A task that is still running at the release was not awaited, so
-its transactions don't keep the lease.
+its transactions don't keep the lease, unless a task group of anyio will await it.
 
 A lease is *kept* if a transaction holds it past its release, and *lent* if that transaction returns
 it from a later acquire.
@@ -89,6 +89,10 @@ class _Holder:
             children.add(child)
 
 
+def _is_awaited(child: Any) -> bool:  # noqa: ANN401
+    return child.done() or _callers.is_in_task_group(child)
+
+
 holders: ContextVar[tuple[tuple[ref[_Holder], int], ...]] = ContextVar(
     "fencelock.holders", default=()
 )
@@ -143,10 +147,14 @@ class Hold:
     owners: Owners = frozenset()
     lender: ref[Transaction] | None = None
     _request: Request | None = None
+    _entered: _callers.Entries = ()
+    _thread = 0
 
     def __init__(self, caller_id: CallerId | None) -> None:
         self.began = now = next(clock)
         self._outer_error = id(sys.exception())
+        if entered := _callers.entered.get():
+            self._entered, self._thread = entered, threading.get_ident()
         if follows_children:
             self.call = worker.call
             self._request = _note_acquire(identify(caller_id), now)
@@ -189,29 +197,37 @@ class Hold:
         return holder.used.get(transaction.weak, 0) >= acquired
 
     def find_reported(self) -> list[Transaction]:
-        """Returns the open transactions that the holder or its ended children have used."""
+        """Returns the open transactions that the holder or its awaited children have used."""
         if self._request is None:
             return []
         holder = self._request[0]
-        return [
-            one
-            for one in holder.used.find_open()
-            if self.has_used(one) and all(task.done() for task in holder.children.get(one.weak, ()))
-        ]
+        used = filter(self.has_used, holder.used.find_open())
+        return [one for one in used if all(map(_is_awaited, holder.children.get(one.weak, ())))]
 
     def find_delegated(self) -> list[Transaction]:
-        """Returns the open transactions of the releasing caller's threads, or of its submitter."""
+        """Returns the transactions that others have used, or whose lease they release."""
         found: list[Transaction] = []
+        if self._entered and self._thread != threading.get_ident():
+            # Only Django's transactions have a thread's number as their user.
+            found += [
+                one for user, weak in self._entered if user == self._thread and (one := weak())
+            ]
         if follows_children:
             if (own := _callers.find_own()) is not None:
                 created = own.transactions.find_open()
-                found += [one for one in created if one.last_use_in_thread > self.began]
+                found += [one for one in created if self._is_used_for_creator(one)]
             if (call := worker.call) is not None and call is not self.call:
                 # This call did not acquire the lease, so it releases it on behalf of its submitter.
                 found += call.find_submitters_transactions()
             if _unclaimed:
                 found += _unclaimed.find_later(self.began)
         return found
+
+    def _is_used_for_creator(self, transaction: Transaction) -> bool:
+        """Whether a thread, or a task from before the acquire, has used the holder's session."""
+        if transaction.last_use_in_thread > self.began:
+            return True
+        return transaction.last_use > self.began and not self.has_used(transaction)
 
     def has_changed_hands(self) -> bool:
         """Whether the task or pool's call that acquired the lease has ended.

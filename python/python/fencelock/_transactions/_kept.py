@@ -121,8 +121,11 @@ def keep(lease: LeaseBase, *, is_by_holder: bool = True) -> bool:
     lease._hold = RELEASED
     if not (transactions or lease._was_kept):
         return False
-    natives = [one.open_native() for one in transactions]
-    if not _native.Transaction.keep(natives, lease._native, lease):
+    for transaction in transactions:
+        transaction.open_native()
+    # Another thread may be ending a transaction. From now on, it sees `native`, and ends that, too.
+    transactions = [one for one in transactions if not one.has_ended]
+    if not _native.Transaction.keep(_natives(transactions), lease._native, lease):
         return False
     key, has_failed = lease._lock._key, is_by_holder and hold.has_failed()
     owners = [one for weak in lease._owners if (one := weak()) and not one.has_ended]
