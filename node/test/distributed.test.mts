@@ -49,7 +49,7 @@ test("the default timeout of 12 s outlasts a recovery pause, and the default TTL
     const lock = new DistributedLock("c", { client });
     await lock.acquire();
     await lock.release();
-    assert.deepEqual(create.mock.calls.at(-1)?.arguments, ["c", { ttl: 4000, label: undefined }]);
+    assert.deepEqual(create.mock.calls.at(-1)?.arguments, ["c", { ttl: 4000, label: undefined, maxHold: undefined }]);
     assert.deepEqual(acquire.mock.calls[0]?.arguments, [{ timeout: 12_000 }]);
 });
 
