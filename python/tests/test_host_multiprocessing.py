@@ -35,7 +35,7 @@ def one(results):
 def main():
     with open(path, "w") as file:
         file.write("0")
-    lease = client.lock(name + "-held", ttl=600).acquire()
+    lease = client.lock(name + "-held", ttl=3).acquire()
     waiter = threading.Thread(target=lambda: client.lock(lease.name).acquire().release())
     waiter.start()
     lock.acquire().release()
@@ -92,10 +92,11 @@ import fencelock
 
 def work():
     client = fencelock.connect()
-    # The first lock lingers in the client, and the second is never released.
+    # The first lock lingers in the client. The second is never released, and is left to expire if
+    # the worker ends by `_exit`, which follows its last flush.
     with client.lock(sys.argv[1], ttl=600, linger=1):
         pass
-    kept.append(client.lock(sys.argv[1] + "-held", ttl=600).acquire())
+    kept.append(client.lock(sys.argv[1] + "-held", ttl=3).acquire())
 
 kept = []
 if __name__ == "__main__":
