@@ -194,11 +194,16 @@ test("Deno's error names the permission for the system's CAs", async () => {
     assert.equal(await runIn("deno", program, { allow: ["--allow-env", "--allow-read", "--allow-sys"] }), "ok\n");
 });
 
-test("an error at the top level or an unhandled rejection in Deno releases the leases", async () => {
+test("an error at the top level or an unhandled rejection in Deno frees only what was released", async () => {
     for (const crash of ['throw new Error("its own");', 'Promise.reject(new Error("its own"));']) {
-        const program = `globalThis.lease = await (await connect()).lock("crash", { ttl: 600_000 }).acquire(); ${crash}`;
+        const program = `const client = await connect();
+            const take = (name) => client.lock(name, { ttl: 600_000 }).acquire();
+            globalThis.lease = await take(${JSON.stringify(crash)});
+            (await take("crash")).release();
+            ${crash}`;
         assert.match(await runIn("deno", program), /its own/);
         await (await client.lock("crash").acquire()).release();
+        assert.notEqual((await client.inspect(crash)).holder, null);
     }
 });
 
