@@ -75,6 +75,7 @@ NEED_OTHER_LIBRARIES = [
     "test_adoption.py",
     "test_aio_anyio.py",
     "test_busy_loop.py",
+    "test_celery_queued.py",
     "test_celery_task.py",
     "test_credentials.py",
     "test_django_lock.py",

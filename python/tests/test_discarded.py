@@ -190,6 +190,7 @@ for view in ("/plain", "/cycle"):
 """
 
 
+@pytest.mark.ci
 def test_a_lease_is_renewed_until_its_django_request_ends(
     program: Callable[[str], Program],
 ) -> None:
