@@ -4,10 +4,11 @@
 //! its waiter seldom retries between the release and the commit. An instant hand-over would lose an
 //! update every time. So an acquire with a `poll_interval` differs in two ways:
 //!
-//! 1. When it first finds the lock taken, it sleeps for one interval before it joins the queue. A
-//!    short hold is over by then.
-//! 2. If one holder has kept the lock through that sleep, and nobody else waits, the caller gets its
-//!    grant only when the library would have retried.
+//! 1. When it finds the lock taken, it sleeps for one interval, and looks the lock up meanwhile. If
+//!    the lock is free by then, only a burst of callers has met there. So the caller retries as the
+//!    library would, and sleeps again if another one was quicker. Otherwise it joins the queue.
+//! 2. If one holder has kept the lock through that sleep, and nobody was in the queue, the caller
+//!    gets its grant only when the library would have retried.
 //!
 //! The queue of a busy lock still moves at once, so the lock stays in use, and no waiter starves.
 
@@ -26,16 +27,21 @@ use crate::base::options::LockOptions;
 
 /// The longest interval that a waiter imitates. It bounds how long a granted lock lies idle.
 const MAX_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a waiter sleeps before it joins the queue in any case. Each sleep serves one caller of a
+/// burst, so this is also the largest burst that keeps the library's timing.
+const MAX_SLEEPS: u8 = 10;
 
 /// The retries of the replaced library, and how far an acquire has followed them.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 pub(super) struct Pacing {
     interval: Duration,
-    /// The lock that the first attempt found taken.
+    /// The lock that the last attempt found taken.
     name: Arc<str>,
     /// When that attempt failed. The library would retry at each multiple of `interval` from here.
     began: Moment,
+    /// How many sleeps have begun.
+    sleeps: u8,
     step: Step,
 }
 
@@ -47,6 +53,8 @@ enum Step {
     Asked,
     /// The lock has one long hold and no queue, so its grant will be delayed.
     BehindLongHold,
+    /// The grant is being delayed; only until this time if others have joined the queue.
+    Delaying(Moment),
     /// No further grant is delayed.
     Undelayed,
 }
@@ -64,7 +72,7 @@ impl Pacing {
         self.interval / 4
     }
 
-    /// How long after the first attempt the holder is looked up. A release that follows the lookup
+    /// How long after a failed attempt the holder is looked up. A release that follows the lookup
     /// gets the margin from the delay of its grant, and an earlier one from the rest of the sleep.
     fn lookup_delay(&self) -> Duration {
         self.interval.saturating_sub(self.margin())
@@ -85,30 +93,29 @@ impl PendingAcquire {
 }
 
 impl Machine {
-    /// Begins the sleep of an acquire that has found its lock taken for the first time. Returns
-    /// whether it sleeps.
+    /// Begins the sleep of an acquire whose attempt has found its lock taken. Returns whether it sleeps.
     pub(super) fn begin_pacing(&mut self, caller: Caller) -> bool {
         let Some(acquire) = self.pending_acquires.get_mut(&caller) else { return false };
         let Some(interval) = Pacing::interval_of(&acquire.lock.options) else { return false };
         let until = acquire.wait_limit.until(acquire.since);
         let name = acquire.current_lock().name.clone();
-        let Some(phases) = acquire.phases.as_mut().filter(|phases| phases.is_first_attempt())
-        else {
+        let Some(phases) = acquire.phases.as_mut().filter(|phases| phases.may_sleep()) else {
             return false;
         };
-        let mut pacing = Pacing { interval, name, began: self.now, step: Step::Sleeping };
+        let sleeps = phases.pacing.as_ref().map_or(1, |earlier| earlier.sleeps + 1);
+        let mut pacing = Pacing { interval, name, began: self.now, sleeps, step: Step::Undelayed };
         let has_just_handed_over = (self.waits.last_hand_over.as_ref())
             .is_some_and(|(name, at)| *name == pacing.name && self.now < *at + pacing.margin());
-        let (phase, at, step) = if until <= self.now + interval {
+        let (phase, at) = if until <= self.now + interval {
             // The sleep takes all of the caller's time, so one more attempt decides.
-            (Phase::Try, until, Step::Undelayed)
+            (Phase::Try, until)
         } else if has_just_handed_over {
             // Two workers that take turns keep a lock busy, although each waits alone.
-            (Phase::Wait, self.now + interval, Step::Undelayed)
+            (Phase::Wait, self.now + interval)
         } else {
-            (Phase::Wait, self.now + pacing.lookup_delay(), Step::Sleeping)
+            pacing.step = Step::Sleeping;
+            (Phase::Wait, self.now + pacing.lookup_delay())
         };
-        pacing.step = step;
         phases.pacing = Some(Box::new(pacing));
         self.begin_phase(caller, phase, at);
         true
@@ -148,6 +155,7 @@ impl Machine {
         }
         // An offer is not renewed, so half of its time stays for the caller's claim.
         let at = pacing.next_retry(self.now).min(until).min(self.now + expiry.since(self.now) / 2);
+        pacing.step = Step::Delaying(at.min(self.now + pacing.margin()));
         let name = pacing.name.clone();
         let timer = self.background_jobs.add(BackgroundJob::ContinueAcquire(caller), at);
         acquire.stage = AcquireStage::DelayingGrant(lease, timer);
@@ -168,16 +176,27 @@ impl Machine {
         else {
             return;
         };
-        let is_delaying = matches!(acquire.stage, AcquireStage::DelayingGrant(..));
-        let Some(pacing) = acquire.pacing().filter(|pacing| *pacing.name == seen.name) else {
+        let until = acquire.wait_limit.until(acquire.since);
+        let Some(phases) = &mut acquire.phases else { return };
+        let Some(pacing) = phases.pacing.as_mut().filter(|pacing| *pacing.name == seen.name) else {
             return;
         };
         // Another library's holder has no known age. Its release is only noticed by a poll anyway.
         let is_long = seen.holders.iter().any(|holder| holder.held >= Some(pacing.lookup_delay()));
-        if pacing.step == Step::Asked && is_long && seen.waiters == 0 {
-            pacing.step = Step::BehindLongHold;
-        } else if is_delaying && seen.waiters > 0 {
-            self.continue_pacing(caller);
+        // A caller whose time is running out gets the best chance in the queue.
+        let may_retry = pacing.sleeps < MAX_SLEEPS && pacing.began + pacing.interval * 2 < until;
+        match (pacing.step, acquire.stage, seen.waiters) {
+            (Step::Asked, _, 0) if is_long => pacing.step = Step::BehindLongHold,
+            (Step::Asked, AcquireStage::Delayed, 0) if seen.holders.is_empty() && may_retry => {
+                phases.phase = Phase::Retry;
+            }
+            // With others in the queue, the lock lies idle only for the margin.
+            (Step::Delaying(at), AcquireStage::DelayingGrant(lease, timer), 1..) => {
+                self.background_jobs.remove(timer);
+                let timer = self.background_jobs.add(BackgroundJob::ContinueAcquire(caller), at);
+                acquire.stage = AcquireStage::DelayingGrant(lease, timer);
+            }
+            _ => {}
         }
     }
 }

@@ -32,6 +32,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 pub(super) enum Phase {
     /// By single attempts, each with the whole response timeout.
     Try,
+    /// By a single attempt that a drop-in's timer begins (`pacing.rs`). It ends as a wait does.
+    Retry,
     /// The acquire waits in the lock's queue.
     Wait,
 }
@@ -50,7 +52,7 @@ pub(super) struct ResumedLock {
 #[cfg_attr(feature = "model", derive(PartialEq, Eq, Hash))]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(super) struct Phases {
-    phase: Phase,
+    pub(super) phase: Phase,
     /// One entry for each lock, in acquisition order; empty unless the acquire was resumed.
     resumed: Vec<ResumedLock>,
     /// The random value that is stored in all locks of the acquire. It is generated on first use.
@@ -85,9 +87,10 @@ impl Phases {
         }
     }
 
-    /// Whether the caller has not waited for its lock yet.
-    pub(super) fn is_first_attempt(&self) -> bool {
-        self.phase == Phase::Try && self.resumed.is_empty() && self.pacing.is_none()
+    /// Whether the caller may sleep after this attempt, as it has not joined the queue yet.
+    pub(super) fn may_sleep(&self) -> bool {
+        self.phase == Phase::Retry
+            || self.phase == Phase::Try && self.resumed.is_empty() && self.pacing.is_none()
     }
 }
 
@@ -150,7 +153,7 @@ impl Machine {
         };
         let (lock, phase) = (acquire.current_lock(), phases.phase);
         let (wait_limit, since) = match (phase, acquire.limit(self.now)) {
-            (Phase::Try, (wait_limit, _)) if wait_limit.waits() => (ONCE, self.now),
+            (Phase::Try | Phase::Retry, (wait_limit, _)) if wait_limit.waits() => (ONCE, self.now),
             // The caller has no time to wait. An acquire that replaces a holder still joins the
             // queue, for one response timeout, so that the server can hand the lock over.
             (Phase::Wait, (WaitLimit::Once(_), since)) if lock.options.replaces.is_some() => {
@@ -213,7 +216,7 @@ impl Machine {
             && options.mode() == Mode::Exclusive;
         // Request only the short TTL of an offer. That also suits an attempt that sets a fixed
         // expiry, whose TTL only limits how long the client waits for responses.
-        let is_short = if phase == Phase::Wait { self.ends_with_offer(options) } else { is_stored };
+        let is_short = if phase == Phase::Try { is_stored } else { self.ends_with_offer(options) };
         if is_short {
             claim.ttl_ms = claim.ttl_ms.min(whole_ms(OFFER));
         }
@@ -246,7 +249,7 @@ impl Machine {
     /// Whether the lease that this caller has just got is only an offer.
     pub(super) fn is_lease_an_offer(&self, caller: Caller) -> bool {
         self.pending_acquires.get(&caller).is_some_and(|acquire| {
-            acquire.phases.as_ref().is_some_and(|phases| phases.phase == Phase::Wait)
+            acquire.phases.as_ref().is_some_and(|phases| phases.phase != Phase::Try)
                 && self.ends_with_offer(&acquire.lock.options)
         })
     }
@@ -298,8 +301,8 @@ impl Machine {
         let was_taken = std::mem::take(&mut phases.was_taken);
         let is_outage_short = now + RETRY_DELAY < phases.failing_since + outage;
         let (phase, at) = match phases.phase {
-            Phase::Try if has_time => (Phase::Wait, now),
-            Phase::Try if is_outage_short => (Phase::Try, now + RETRY_DELAY),
+            Phase::Try | Phase::Retry if has_time => (Phase::Wait, now),
+            Phase::Try | Phase::Retry if is_outage_short => (Phase::Try, now + RETRY_DELAY),
             // The wait may have been shorter than a round trip. One more attempt rules out an
             // outage.
             Phase::Wait if !has_time && (was_taken || is_outage_short) => (Phase::Try, now),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::base::expiry::{ExpirySupport, TokenAction};
+use crate::base::expiry::{Expiry, ExpirySupport, TokenAction};
 use crate::base::options::LockOptions;
 use crate::decisions::attempt::WaitLimit;
 use crate::decisions::machine::test_fixture::{
@@ -72,8 +72,7 @@ fn a_lone_waiter_behind_a_long_hold_gets_its_grant_at_the_next_retry() {
 
 #[test]
 fn a_busy_lock_is_handed_over_at_once() {
-    let is_free = inspection("a", Vec::new(), 0);
-    for seen in [held_for(ms(74), 0), held_for(ms(500), 1), is_free] {
+    for seen in [held_for(ms(74), 0), held_for(ms(500), 1), inspection("a", Vec::new(), 1)] {
         let mut stage = after_first_attempt(INTERVAL, HOUR);
         let attempt = join(&mut stage, seen);
         stage.respond(&attempt, granted(1, stage.now + 10 * SECOND));
@@ -94,9 +93,63 @@ fn a_worker_that_has_just_handed_the_lock_over_gets_it_back_at_once() {
 }
 
 #[test]
-fn a_later_waiter_ends_the_delay_of_a_grant() {
+fn another_waiter_shortens_the_delay_of_a_grant_to_the_margin() {
     let (mut stage, lookup) = granted_after_long_hold(ms(150), HOUR);
     stage.respond(&lookup, held_for(ms(0), 1));
+    stage.advance_to(START + ms(174));
+    assert!(stage.outcome().is_none());
+    stage.advance_to(START + ms(175));
+    stage.acquired();
+}
+
+/// Lets a sleep pass in which the lookup finds the lock free, and returns the next attempt.
+fn sleep_beside_a_free_lock(stage: &mut Stage) -> Sent {
+    stage.advance(ms(75));
+    let [lookup] = stage.requests();
+    stage.respond(&lookup, inspection("a", Vec::new(), 0));
+    stage.advance(ms(25));
+    let [attempt] = stage.requests();
+    attempt
+}
+
+#[test]
+fn a_caller_in_a_burst_retries_outside_the_queue_until_its_sleeps_or_its_time_run_out() {
+    for (timeout, retries) in [(HOUR, 9), (ms(450), 3)] {
+        let mut stage = after_first_attempt(INTERVAL, timeout);
+        for _ in 0..retries {
+            let attempt = sleep_beside_a_free_lock(&mut stage);
+            assert!(matches!(attempt.request, Request::Attempt { queue: false, .. }));
+            stage.respond(&attempt, BUSY);
+        }
+        let attempt = sleep_beside_a_free_lock(&mut stage);
+        assert!(matches!(attempt.request, Request::Attempt { queue: true, .. }));
+    }
+}
+
+#[test]
+fn a_retry_leaves_a_fixed_expiry_to_the_callers_claim() {
+    let mut stage = Stage::new(HOUR, ExpirySupport::Stored);
+    let options = LockOptions {
+        expiry: Some(Expiry::After(HOUR)),
+        poll_interval: Some(INTERVAL),
+        ..LockOptions::default()
+    };
+    stage.acquire(CALL, &lock("a", options), WaitLimit::For(HOUR), false);
+    stage.run_due();
+    let [first] = stage.requests();
+    stage.respond(&first, BUSY);
+    let retry = sleep_beside_a_free_lock(&mut stage);
+    for (sent, is_fixed) in [(first, true), (retry, false)] {
+        let Request::Attempt { claim, .. } = sent.request else { panic!("no attempt") };
+        assert_eq!(claim.fixed.is_some(), is_fixed);
+    }
+}
+
+#[test]
+fn a_retry_gets_a_free_lock_at_once() {
+    let mut stage = after_first_attempt(INTERVAL, HOUR);
+    let attempt = sleep_beside_a_free_lock(&mut stage);
+    stage.respond(&attempt, granted(1, stage.now + 10 * SECOND));
     stage.acquired();
 }
 
