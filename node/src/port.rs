@@ -364,11 +364,11 @@ impl Inner {
         let _: std::result::Result<(), _> = closed.recv_timeout(CLOSE_TIMEOUT);
     }
 
-    /// Ends the environment, and releases its leases. By now, Node has run its exit handlers, stopped
-    /// its workers, and finished its writes to files.
+    /// Ends the environment and its leases. By now, Node has run its exit handlers, stopped its
+    /// workers, and finished its writes to files. It does not wait for an `unref`ed child process.
     fn shut_down(&self) {
         self.stop_operations();
-        self.close_clients(|client, closed| client.begin_close(Duration::ZERO, closed));
+        self.close_clients(blocking::Client::begin_close_after_work);
         self.clients.take();
         self.sets.take();
         self.leases.take();

@@ -195,6 +195,25 @@ test("process.exit() leaves a lease to expire while a child process may still wr
     assert.notEqual((await client.inspect("beside a child")).holder, null);
 });
 
+for (const thread of ["the main thread", "a worker"]) {
+    test(`the end of ${thread}'s event loop leaves a lease to expire beside an unref'ed child`, async () => {
+        const name = `the child of ${thread}`;
+        // The child ends with its input, which is when its parent ends.
+        const program = `${CONNECT}
+            globalThis.lease = await client.lock("${name}", { ttl }).acquire();
+            const child = (await import("node:child_process")).spawn("cat", { stdio: ["pipe", "ignore", "ignore"] });
+            child.unref();
+            child.stdin.unref();`;
+        const inWorker = `import { Worker } from "node:worker_threads";
+            import { spawn } from "node:child_process";
+            const child = spawn("cat", { stdio: ["pipe", "ignore", "ignore"] });
+            const worker = new Worker(${JSON.stringify(program)}, { eval: true });
+            worker.on("exit", () => child.stdin.end());`;
+        await runToExit(thread === "a worker" ? inWorker : program);
+        assert.notEqual((await client.inspect(name)).holder, null);
+    });
+}
+
 test("a lease outlasts an exit handler's signals that don't end the process", async () => {
     const program = `${CONNECT}
         import { spawn } from "node:child_process";

@@ -1,5 +1,5 @@
 // A smoke test of the native module on Windows. scripts/test/windows.sh runs it under Wine, with a server in FENCELOCK_URL.
-// With the argument `return` or `exit`, the process ends while it holds or releases a lease. With `look`, it expects that lock to be free.
+// With the argument `exit`, the process ends while it releases a lease. With `look`, it expects that lock to be free.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -15,9 +15,7 @@ if (step === "exit") {
     process.on("exit", () => void left.release());
     process.exit();
 }
-if (step !== "return") {
-    await left.release();
-}
+await left.release();
 if (step === undefined) {
     const lock = client.lock("smoke");
     const first = await lock.acquire();

@@ -129,7 +129,7 @@ test_node() {
     build
     install_node_package
     serve
-    for ending in return look exit look; do
+    for ending in exit look; do
         windows_node node/test/windows.mjs "$ending"
     done
     windows_node node/test/windows.mjs

@@ -65,6 +65,9 @@ pub(crate) enum Command<'a> {
     /// As `Close`, for the program's exit: leases that are held stay held and renewed, and the call
     /// ends with the releases that have begun.
     CloseAtExit,
+    /// Closes the client, and leaves the held leases to expire.
+    #[cfg(not(target_family = "wasm"))]
+    CloseAndAbandon,
 }
 
 /// Converts a timeout: `None` is no limit, and zero makes one attempt.
@@ -210,6 +213,10 @@ impl Client {
             }
             Command::Close(grace) => self.begin_close(|machine| machine.close(call, grace, now)),
             Command::CloseAtExit => self.begin_close(|machine| machine.close_at_exit(call, now)),
+            #[cfg(not(target_family = "wasm"))]
+            Command::CloseAndAbandon => {
+                self.begin_close(|machine| machine.close_and_abandon(call, now));
+            }
         }
         Ok(())
     }

@@ -358,7 +358,7 @@ impl Session {
         self.update(Caller::Background, |state, _, now| state.client.handle_signal(signal, now));
     }
 
-    /// Runs a [`Command::Close`] or a [`Command::CloseAtExit`] to its end.
+    /// Runs a [`Command::Close`], or another command that closes the client, to its end.
     pub(super) async fn close_by(self: Arc<Self>, close: Command<'static>) {
         if let Ok(closed) = Call::start(self, close, Caller::Background) {
             drop(closed.await);

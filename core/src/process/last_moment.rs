@@ -65,13 +65,11 @@ mod glibc {
     use std::ptr::null_mut;
     use std::{fs, io};
 
-    use rustix::io::Errno;
-    use rustix::process::{WaitId, WaitIdOptions, waitid};
     use rustix::thread::gettid;
 
     use super::OWN_THREADS;
     use crate::process::exit::{self, HeldLeases};
-    use crate::process::system::without_cancellation;
+    use crate::process::system::{may_have_children, without_cancellation};
 
     /// The kernel's flag for a thread that has ended, and is still listed for a moment.
     const PF_EXITING: u64 = 0x4;
@@ -95,7 +93,7 @@ mod glibc {
 
     extern "C" fn close_last(_: *mut c_void) {
         without_cancellation(|| {
-            let is_alone = || !has_children() && has_other_threads().is_ok_and(|has| !has);
+            let is_alone = || !may_have_children() && has_other_threads().is_ok_and(|has| !has);
             if catch_unwind(is_alone).unwrap_or(false) {
                 // SAFETY: NULL stands for all streams, and no other thread can have locked one.
                 unsafe { libc::fflush(null_mut()) };
@@ -104,12 +102,6 @@ mod glibc {
                 exit::close_at_end();
             }
         });
-    }
-
-    /// Whether a child has not been waited for. It may yet write what it got, as through `popen`.
-    fn has_children() -> bool {
-        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        !matches!(waitid(WaitId::All, options), Err(Errno::CHILD))
     }
 
     /// Whether a thread besides this one could run code of the program.

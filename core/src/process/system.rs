@@ -1,8 +1,11 @@
-//! The Unix system calls that the engine needs: names, exit handlers and cancellation.
+//! The Unix system calls that the engine needs: names, exit handlers, children and cancellation.
 
 #![expect(unsafe_code, reason = "names, atexit and cancellation have no safe interface")]
 
 use std::ffi::c_int;
+
+use rustix::io::Errno;
+use rustix::process::{WaitId, WaitIdOptions, waitid};
 
 /// Does nothing: a shared library is linked so that it is never unloaded.
 pub(super) fn stay_loaded() {}
@@ -17,6 +20,12 @@ pub(super) fn call_at_exit(handler: extern "C" fn()) -> bool {
 /// Whether process exit has already stopped all other threads. Never true on Unix.
 pub(super) fn is_last_thread() -> bool {
     false
+}
+
+/// Whether a child has not been waited for. It may yet write what it got, as through `popen`.
+pub(crate) fn may_have_children() -> bool {
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    !matches!(waitid(WaitId::All, options), Err(Errno::CHILD))
 }
 
 /// Runs work, which must not unwind, without `pthread_cancel` acting on this thread. A cancellation

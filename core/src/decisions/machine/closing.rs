@@ -128,6 +128,15 @@ impl Machine {
         }
     }
 
+    /// As [`close`](Self::close) without a grace period, but leaves the held leases to expire.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn close_and_abandon(&mut self, call: CallId, now: Moment) {
+        self.close(call, Duration::ZERO, now);
+        for lease in self.leases.held_by_callers() {
+            self.discard(lease, now);
+        }
+    }
+
     /// Handles the host's report that every connection is closed.
     pub(crate) fn handle_shutdown(&mut self) {
         if let Some(closing) = &mut self.closing {

@@ -51,6 +51,11 @@ pub(super) fn call_at_exit(handler: extern "C" fn()) -> bool {
     unsafe { libc::atexit(handler) == 0 }
 }
 
+/// Always true, as Windows keeps no list of a process's children.
+pub(crate) fn may_have_children() -> bool {
+    true
+}
+
 /// Runs the work: Windows has no `pthread_cancel`.
 pub fn without_cancellation<T>(work: impl FnOnce() -> T) -> T {
     work()
