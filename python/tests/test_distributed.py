@@ -560,6 +560,30 @@ def test_no_other_thread_releases_once_two_callers_share_the_object(
     assert not client.inspect(name).holders
 
 
+def test_a_request_that_fails_before_its_acquire_frees_no_other_lease(name: str) -> None:
+    lock = DistributedLock(name)
+
+    def handle(text: str) -> None:
+        try:
+            int(text)
+            lock.acquire()
+            with pytest.raises(fencelock.NotHeldError):
+                in_thread(lambda: handle("no number"))
+            assert lock.owned()
+        finally:
+            lock.release()
+
+    handle("1")
+
+
+def test_a_function_releases_the_lease_that_a_pool_acquired_for_it(name: str) -> None:
+    lock = DistributedLock(name)
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(lock.acquire).result(HANG_LIMIT)
+    assert lock.release()
+    assert not lock.locked()
+
+
 def test_a_shared_object_gives_up_the_lease_of_an_ended_thread(
     name: str, client: fencelock.Client, recwarn: pytest.WarningsRecorder
 ) -> None:

@@ -71,12 +71,6 @@ class _BlockLease:
         return self.lease is not None and self.lease.is_held()
 
 
-def _calling_generator() -> object:
-    """Returns the generator or coroutine that has called this function's caller, if one has."""
-    frame = sys._getframe(1).f_back
-    return None if frame is None else frame.f_generator
-
-
 class DistributedLock:
     """A lock with the methods of `threading.Lock`, for all processes and hosts that use its name.
 
@@ -92,8 +86,8 @@ class DistributedLock:
 
     Any thread may release if there is no doubt whose lease that is: if one caller at a time has
     used the object, or the generator that acquired releases, as in a dependency of FastAPI.
-    Otherwise only the thread that acquired can. So a `finally: release()` after a timeout can't
-    release another caller's lock. A `with` releases its own lease in any thread. With gevent and
+    Otherwise only the thread that acquired can. So a `finally: release()` after a timeout, or after
+    an error before its `acquire()`, can't release another caller's lock. A `with` releases its own lease in any thread. With gevent and
     eventlet, each greenlet counts as a thread.
 
     Args:
@@ -136,9 +130,6 @@ class DistributedLock:
     Attributes:
         lock_name: The lock's name.
     """
-
-    # An older pickle lacks this attribute.
-    _max_hold: Duration | None = None
 
     def __init__(
         self,
@@ -299,7 +290,7 @@ class DistributedLock:
             limit = self._resolve_timeout(blocking, timeout, blocking_timeout)
         cell, lock, owners = self._lease_cell, self._current_lock(), self._owners
         hold = Hold(lock._key, waits=bool(blocking) and limit != 0)
-        entry = owners.begin_acquire(hold, _calling_generator())
+        entry = owners.begin_acquire(hold, sys._getframe().f_back)
         # A lease in this thread's cell does not prove a deadlock: a web framework may have acquired
         # it on this thread for another request. Without `thread_local`, another thread may also
         # release it.
@@ -374,7 +365,7 @@ class DistributedLock:
             UnavailableError: The server did not confirm the release. It is retried in the
                 background until the lease ends.
         """
-        lease = self._owners.take_for_release(self._current_lock()._key, _calling_generator())
+        lease = self._owners.take_for_release(self._current_lock()._key, sys._getframe().f_back)
         if lease is None:
             raise NotHeldError(
                 f"lock {self.lock_name!r}: this thread does not hold it; release once, after an "

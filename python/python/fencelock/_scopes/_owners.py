@@ -7,7 +7,8 @@ out. So it ends the first of these that exists:
 2. None, if the caller's own last acquire has failed.
 3. The lease that the calling thread or greenlet acquired.
 4. The object's only lease, if the object has never had two callers at a time. A caller counts from
-   its first acquire until another caller releases its lease.
+   its first acquire until another caller releases its lease. But if the function that acquired and
+   the one that releases each do both, nothing was handed over: the second has skipped its acquire.
 """
 
 from __future__ import annotations
@@ -24,6 +25,8 @@ from fencelock._scopes import _work
 from fencelock._scopes._tracking import CallerId, before_own_wait, current_caller
 
 if TYPE_CHECKING:
+    from types import CodeType, FrameType
+
     from fencelock._process._leases import LockKey
     from fencelock.lease import Lease
 
@@ -56,6 +59,7 @@ class Hold:
     __slots__ = (
         "__weakref__",
         "caller",
+        "code",
         "is_of_block",
         "key",
         "lease",
@@ -68,6 +72,8 @@ class Hold:
         self.key = key
         self.waits = waits
         self.caller = _this_caller()
+        # The function that has called `acquire`.
+        self.code: CodeType | None = None
         self.work = _work.current_work(self.caller.id)
         self.lease: Lease | None = None
         self.was_granted = False
@@ -173,7 +179,7 @@ class Owners:
         self._callers: set[_Caller] = set()
         self._has_tried = False
 
-    def begin_acquire(self, hold: Hold, generator: object) -> Entry:
+    def begin_acquire(self, hold: Hold, frame: FrameType | None) -> Entry:
         """Notes a call of `acquire`. Returns its entry for `acquired`, to add after the grant."""
         self._has_tried = True
         hold.caller.failed_at = self.identity
@@ -181,21 +187,22 @@ class Owners:
             self._callers.add(hold.caller)
             if len(self._callers) > 1:
                 self.is_shared, self.sole = True, None
-        if generator is not None:
+        hold.code = frame and frame.f_code
+        if (generator := frame and frame.f_generator) is not None:
             if self._by_generator is None:
                 self._by_generator = WeakKeyDictionary()
             if not self._by_generator.setdefault(generator, hold).is_held():
                 self._by_generator[generator] = hold
         return ref(hold), ref(self, partial(_handle_discard, hold.key)), self.cells
 
-    def take_for_release(self, key: LockKey, generator: object) -> Lease | None:
+    def take_for_release(self, key: LockKey, frame: FrameType | None) -> Lease | None:
         """Ends the hold that the caller's `release()` is meant for, and returns its lease."""
         if not self._has_tried:
             # After an acquire of its own, the caller's `finally` could release an outer caller's.
             hold = self._find_discarded(key)
         elif self.cells.thread_local:
             caller = _this_caller()
-            hold = self._find_own(caller, generator)
+            hold = self._find_own(caller, frame)
             caller.failed_at = None
             if hold is not None and hold.caller is not caller and not hold.is_of_block:
                 self._callers.discard(hold.caller)
@@ -203,14 +210,17 @@ class Owners:
             hold = self.cells.for_caller().hold
         return None if hold is None else hold.take_lease()
 
-    def _find_own(self, caller: _Caller, generator: object) -> Hold | None:
+    def _find_own(self, caller: _Caller, frame: FrameType | None) -> Hold | None:
         has_failed = caller.failed_at is self.identity
-        if generator is not None and self._by_generator is not None:
+        if (generator := frame and frame.f_generator) is not None and self._by_generator is not None:
             own = self._by_generator.pop(generator, None)
             if own is not None and own.lease is not None:
                 return own
             has_failed |= own is not None and not own.was_granted
-        for hold in (self.cells.for_caller().hold, None if self.is_shared else self.sole):
+        sole = None if self.is_shared else self.sole
+        if sole and _does_both(sole.code) and _does_both(frame and frame.f_code):
+            sole = None
+        for hold in (self.cells.for_caller().hold, sole):
             if hold is not None and hold.lease is not None:
                 return None if has_failed and hold.caller is not caller else hold
         return None
@@ -226,6 +236,11 @@ class Owners:
             _released_by_new_object.clear()
         _released_by_new_object.add(key)
         return hold
+
+
+def _does_both(code: CodeType | None) -> bool:
+    """Whether a function has both calls, as in `try: parse(); acquire() … finally: release()`."""
+    return code is not None and "acquire" in code.co_names and "release" in code.co_names
 
 
 def _handle_discard(key: LockKey, discarded: ref[Owners]) -> None:
