@@ -28,12 +28,12 @@ function rewriteBuiltinRequires() {
 
 /** Writes the file that `lib/wasm/embedded.d.ts` declares. */
 function writeEmbedded() {
-    const entryPoints = [join(dist, "wasm", "guard-thread.js")];
+    const entryPoints = [join(dist, "wasm", "standby-thread.js")];
     const options = { absWorkingDir: here, bundle: true, platform: "node", target: "node26", write: false };
-    const [guardThread] = buildSync({ entryPoints, ...options }).outputFiles;
+    const [standbyThread] = buildSync({ entryPoints, ...options }).outputFiles;
     const lines = [
         `exports.MODULE_BASE64 = "${readFileSync(join(modules, "fencelock.wasm"), "base64")}";`,
-        `exports.GUARD_THREAD_SOURCE = ${JSON.stringify(guardThread.text)};`,
+        `exports.STANDBY_THREAD_SOURCE = ${JSON.stringify(standbyThread.text)};`,
     ];
     writeFileSync(join(dist, "wasm", "embedded.js"), `${lines.join("\n")}\n`);
 }

@@ -5,11 +5,11 @@ import { cpSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, test } from "node:test";
 import { projectWith, runIn, temporaryFolder } from "./project.mjs";
-import { GUARDED_TTL, PACKAGE, RUNTIMES, serve, server } from "./server.mjs";
+import { STANDBY_TTL, PACKAGE, RUNTIMES, serve, server } from "./server.mjs";
 
 const ESBUILD = [join(RUNTIMES, "esbuild"), "main.mjs", "--bundle", "--platform=node", "--log-level=warning"] as const;
 
-/** Uses every entry point, and blocks for a whole TTL, which the lease only survives if the guard thread runs. */
+/** Uses every entry point, and blocks for a whole TTL, which the lease only survives if the standby thread runs. */
 const BLOCKING_PROGRAM = `import { connect } from "fencelock";
 import { FencelockInstrumentation } from "fencelock/otel";
 import { Mutex } from "fencelock/redis-semaphore";
@@ -22,8 +22,8 @@ connect().then(async (client) => {
     await new Redlock([client]).using([name], 300_000, async () => {});
     await (await new Redlock4([client]).lock(name, 300_000)).unlock();
     await new Mutex(client, name).acquire();
-    await client.lock(name, { ttl: ${GUARDED_TTL} }).using((lease) => {
-        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ${GUARDED_TTL});
+    await client.lock(name, { ttl: ${STANDBY_TTL} }).using((lease) => {
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ${STANDBY_TTL});
         console.log(client.module, lease.isHeld());
     });
     await client.close();

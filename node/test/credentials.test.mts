@@ -166,7 +166,7 @@ test("while the event loop is blocked, new connections use the last credentials"
             Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 200);
         }
         console.log(killed > 0, redis("EXISTS", "blocked"));
-        // The guard thread of the WebAssembly module does not wait for the function, and logs that.
+        // The standby thread of the WebAssembly module does not wait for the function, and logs that.
         while (client.module === "wasm" && !isReported) await new Promise((done) => setTimeout(done, 5));`;
     const { output, errors } = await run(server.url, program);
     assert.equal(output, "true 1\n", errors);

@@ -7,7 +7,7 @@ import {
     block,
     client,
     eventually,
-    GUARDED_TTL,
+    STANDBY_TTL,
     LONG_TTL,
     onAbort,
     RENEWED_TTL,
@@ -18,7 +18,7 @@ import {
 serve();
 
 test("a lease is renewed while JavaScript computes", async () => {
-    const ttl = client.module === "wasm" ? GUARDED_TTL : RENEWED_TTL;
+    const ttl = client.module === "wasm" ? STANDBY_TTL : RENEWED_TTL;
     const lease = await client.lock("a", { ttl }).acquire();
     block(ttl + 100);
     assert.ok(lease.isHeld());

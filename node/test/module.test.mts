@@ -1,4 +1,4 @@
-// Tests the WebAssembly module and its host: traps, the guard thread, clocks, other runtimes, and `memory:` stores.
+// Tests the WebAssembly module and its host: traps, the standby thread, clocks, other runtimes, and `memory:` stores.
 
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
@@ -7,7 +7,7 @@ import { test } from "node:test";
 import {
     closedPort,
     eventually,
-    GUARDED_TTL,
+    STANDBY_TTL,
     HANG_LIMIT,
     LONG_TTL,
     PACKAGE,
@@ -85,12 +85,12 @@ test("a waiter keeps its place while its event loop is blocked", async () => {
     const program = `${BEGIN}
         const client = await connect();
         await client.lock("place", { ttl: ${LONG_TTL}, renew: false }).acquire();
-        const first = client.lock("place", { ttl: ${GUARDED_TTL} }).acquire();
+        const first = client.lock("place", { ttl: ${STANDBY_TTL} }).acquire();
         while ((await client.inspect("place")).waiters === 0);
         const { spawnSync } = await import("node:child_process");
         const second = \`import { connect } from "fencelock";
             const client = await connect();
-            await new Promise((done) => setTimeout(done, ${1.5 * GUARDED_TTL}));
+            await new Promise((done) => setTimeout(done, ${1.5 * STANDBY_TTL}));
             await client.forceRelease("place");
             console.log(await client.lock("place").tryAcquire());\`;
         // The holder's lease ends during this blocking call, after the first waiter's queue position would have expired unattended.
@@ -122,15 +122,15 @@ test("a wait that times out while its event loop is blocked leaves the lock to t
     assert.equal(output, "overdue\nAcquireTimeoutError\n", errors);
 });
 
-test("a short lease is guarded although a long one was there before", async () => {
+test("a short lease has the standby although a long one was there before", async () => {
     const program = `${BEGIN}
         const client = await connect();
         const long = await client.lock("long", { ttl: 3_600_000 }).acquire();
         await client.lock("short", { ttl: 1500 }).using(() => {}).catch(() => {});
-        // Meanwhile the guard finds only the long lease.
+        // Meanwhile the standby finds only the long lease.
         await new Promise((done) => setTimeout(done, 2000));
-        const short = await client.lock("short", { ttl: ${GUARDED_TTL} }).acquire();
-        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ${GUARDED_TTL});
+        const short = await client.lock("short", { ttl: ${STANDBY_TTL} }).acquire();
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ${STANDBY_TTL});
         console.log(long.isHeld(), short.isHeld());
         await client.close();`;
     const { output, errors } = await run(server.url, program);
@@ -243,8 +243,8 @@ test("clients of memory: URLs share a store by its name, and wake each other", a
 test("leases of several memory: clients outlast a blocked event loop", async () => {
     const program = `${BEGIN}
         const clients = [await connect("memory:"), await connect("memory:")];
-        const leases = await clients[0].lockAll(clients.map((client, at) => client.lock(\`x\${at}\`, { ttl: ${GUARDED_TTL} }))).acquire();
-        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ${GUARDED_TTL});
+        const leases = await clients[0].lockAll(clients.map((client, at) => client.lock(\`x\${at}\`, { ttl: ${STANDBY_TTL} }))).acquire();
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ${STANDBY_TTL});
         console.log(...leases.map((lease) => lease.isHeld()), await clients[0].lock("x1").tryAcquire());`;
     const { output, errors } = await run(server.url, program);
     assert.equal(output, "true true null\n", errors);
@@ -259,7 +259,7 @@ test("a drop-in takes a lock with a chosen identifier on memory:", async () => {
     assert.equal(output, "true lease stored\n", errors);
 });
 
-test("the module says when the guard takes over, and pairs send the guard few messages", async () => {
+test("the module says when the standby takes over, and pairs send the standby few messages", async () => {
     const program = `${BEGIN}
         const client = await connect();
         const session = inside("./session.js").latestSession();
@@ -283,7 +283,7 @@ test("the module says when the guard takes over, and pairs send the guard few me
     assert.equal(output, "Infinity Infinity\ntrue true\nInfinity\ntrue\n", errors);
 });
 
-test("the guard leaves a late program the time in which it catches up", async () => {
+test("the standby leaves a late program the time in which it catches up", async () => {
     const program = `${BEGIN}
         const client = await connect();
         await client.lock("late", { ttl: 600_000, renew: false }).tryAcquire();

@@ -24,8 +24,8 @@ export const LONG_WAIT = 5 * HANG_LIMIT;
 /** The TTL in tests of real renewal. Renewal is due after a third of it, which leaves over 2 s for a stalled process. */
 export const RENEWED_TTL = 4000;
 
-/** The TTL in tests of the WebAssembly host's guard thread, which takes over only in the last third. */
-export const GUARDED_TTL = 9000;
+/** The TTL in tests of the WebAssembly host's standby thread, which takes over only in the last third. */
+export const STANDBY_TTL = 9000;
 
 /** Options of a client whose own timeouts never end a call of a test. */
 export const PATIENT = { connectTimeout: LONG_WAIT, responseTimeout: LONG_WAIT };

@@ -72,8 +72,8 @@ enum Command {
         folder: PathBuf,
     },
     /// Start a command, and end it if its `fencelock run` was killed
-    #[command(name = run::GUARD, hide = true)]
-    Guard { socket: i32 },
+    #[command(name = run::PARENT_SUBCOMMAND, hide = true)]
+    Parent { socket: i32 },
 }
 
 /// The help of `--url`. In a doc comment, rustdoc would demand brackets around the URL.
@@ -235,7 +235,7 @@ fn main() -> ExitCode {
         Command::Man { folder } => clap_mangen::generate_to(Program::command(), folder)
             .map(|()| 0)
             .map_err(|error| Failure::new(exit::USAGE, error.to_string())),
-        Command::Guard { socket } => run::guard(socket),
+        Command::Parent { socket } => run::run_parent(socket),
     };
     let mut code = done.unwrap_or_else(Failure::report);
     if let Some(why) = output::print_failure().filter(|_| code == 0) {

@@ -63,7 +63,7 @@ export class Client implements Native.Client {
     }
 
     beginConnect(): number {
-        platform().guard?.prepare();
+        platform().standby?.prepare();
         return this.port.begin({ session: this.session }, (wasm, number, now) => wasm.connect(number, now));
     }
 

@@ -17,7 +17,7 @@ setPlatform({
     runDetached: (run) => run(),
     // This clock does not advance while the worker computes.
     clock: () => performance.now(),
-    guard: undefined,
+    standby: undefined,
 });
 
 export const module = "wasm";

@@ -3,5 +3,5 @@
 /** `fencelock.wasm` in Base64. */
 export const MODULE_BASE64: string;
 
-/** The source of `guard-thread.ts` with all that it imports, as one script. */
-export const GUARD_THREAD_SOURCE: string;
+/** The source of `standby-thread.ts` with all that it imports, as one script. */
+export const STANDBY_THREAD_SOURCE: string;

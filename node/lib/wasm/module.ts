@@ -8,8 +8,8 @@ export interface LoadedModule {
     readonly module: WebAssembly.Module;
     /** Creates shared memory for an instance; missing in runtimes without threads, where an instance has its own memory. */
     readonly memory?: () => WebAssembly.Memory;
-    /** The module's bytes for the guard thread. */
-    readonly guardBytes?: Uint8Array;
+    /** The module's bytes for the standby thread. */
+    readonly standbyBytes?: Uint8Array;
 }
 
 let loaded: LoadedModule | undefined;
@@ -33,14 +33,14 @@ export function withoutClient<T>(call: (instance: Instance) => T): T {
 }
 
 function compile(): LoadedModule {
-    const { guard, load } = platform();
+    const { standby, load } = platform();
     const source = load();
     if (source instanceof WebAssembly.Module) {
         return { module: source };
     }
-    if (guard === undefined) {
+    if (standby === undefined) {
         return { module: new WebAssembly.Module(source) };
     }
-    const { programBytes, guardBytes, pages } = toShareable(source);
-    return { module: new WebAssembly.Module(programBytes), memory: () => new WebAssembly.Memory(pages), guardBytes };
+    const { programBytes, standbyBytes, pages } = toShareable(source);
+    return { module: new WebAssembly.Module(programBytes), memory: () => new WebAssembly.Memory(pages), standbyBytes };
 }

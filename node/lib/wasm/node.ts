@@ -2,7 +2,7 @@
 
 import { onDenoCrash } from "./deno.js";
 import { MODULE_BASE64 } from "./embedded.js";
-import { ThreadGuard } from "./guard.js";
+import { ThreadStandby } from "./standby.js";
 import * as native from "./index.js";
 import { setPlatform } from "./platform.js";
 import { system } from "./system.js";
@@ -11,7 +11,7 @@ setPlatform({
     ...system,
     load: () => Buffer.from(MODULE_BASE64, "base64"),
     onCrash: onDenoCrash,
-    guard: new ThreadGuard(),
+    standby: new ThreadStandby(),
 });
 
 export { native };

@@ -4,16 +4,16 @@ import type { Dial, TlsSettings } from "./runner.js";
 import type { Session } from "./session.js";
 
 /** Runs clients on a second thread while the program's thread is blocked. */
-export interface Guard {
+export interface Standby {
     /** Called when a client connects, so that a thread that starts slowly is ready before the first lease. */
     prepare(): void;
-    /** Has the guard look at a client at this time, and take it over if the program's thread is blocked. */
+    /** Has the standby look at a client at this time, and take it over if the program's thread is blocked. */
     scheduleCheck(session: Session, at: number): void;
-    /** Called when the program's thread has taken a client back. Delivers the events that the guard has reported so far. */
+    /** Called when the program's thread has taken a client back. Delivers the events that the standby has reported so far. */
     handleTakeover(session: Session): void;
     /** Stops watching a client that has ended. */
     forget(session: Session): void;
-    /** Closes clients on the guard thread at the exit of the process, and blocks until they are closed or a time limit passes. */
+    /** Closes clients on the standby thread at the exit of the process, and blocks until they are closed or a time limit passes. */
     closeAtExit(sessions: readonly Session[]): void;
 }
 
@@ -47,7 +47,7 @@ export interface Platform {
      */
     runDetached<T>(run: () => T): T;
     /** `undefined` where there are no threads. */
-    readonly guard: Guard | undefined;
+    readonly standby: Standby | undefined;
 }
 
 let current: Platform | undefined;

@@ -574,7 +574,7 @@ export class Port implements Native.Port, SessionListener {
     end(): void {
         const others = [...this.#sessions].filter((session) => !session.closeAtExit());
         if (others.length > 0) {
-            platform().guard?.closeAtExit(others);
+            platform().standby?.closeAtExit(others);
         }
     }
 

@@ -5,7 +5,7 @@ import type { Failure } from "../native.js";
 import { CLOSE_BY_RESET, CREDENTIALS_FAILED, type Exports, Field, Kind, Output } from "./exports.js";
 import { concatBytes, type Instance, messageOf } from "./instance.js";
 import { platform } from "./platform.js";
-import { GUARD, PROGRAM, type SharedState } from "./shared-state.js";
+import { STANDBY, PROGRAM, type SharedState } from "./shared-state.js";
 
 /** The server to connect to, from a `CONNECT` record. */
 export interface Address {
@@ -93,7 +93,7 @@ export interface ModuleEvent {
 export interface EventSink {
     /** Called with the mutex held, so it must only queue the events: their receivers may call the module again. */
     handleEvents(events: ModuleEvent[]): void;
-    /** Called with the mutex held if the guard has to look at the client earlier than it has planned. */
+    /** Called with the mutex held if the standby has to look at the client earlier than it has planned. */
     scheduleCheck(at: number): void;
     /** Called when this thread has taken the client over from the other one. */
     handleTakeover(): void;
@@ -124,7 +124,7 @@ export class Runner {
     /** The client's number in the instance; 0 until the client is created. */
     client = 0;
 
-    /** @param thread `PROGRAM` or `GUARD`. */
+    /** @param thread `PROGRAM` or `STANDBY`. */
     constructor(
         readonly instance: Instance,
         readonly state: SharedState,
@@ -305,11 +305,11 @@ export class Runner {
     }
 
     /**
-     * Passes events to the sink. The guard can't call the program's credentials function, so it reports a failure, and the module uses
+     * Passes events to the sink. The standby can't call the program's credentials function, so it reports a failure, and the module uses
      * the last credentials. It does so before it gives up the mutex: after a takeover, the request would stay unanswered.
      */
     #dispatch(events: ModuleEvent[], now: number): void {
-        const requests = this.thread === GUARD ? events.filter(({ kind }) => kind === Kind.CREDENTIALS) : undefined;
+        const requests = this.thread === STANDBY ? events.filter(({ kind }) => kind === Kind.CREDENTIALS) : undefined;
         if (!requests?.length) {
             this.sink.handleEvents(events);
             return;

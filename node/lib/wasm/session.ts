@@ -9,7 +9,7 @@ import { addClient, removeClient } from "./measurements.js";
 import { load } from "./module.js";
 import { platform } from "./platform.js";
 import { type EventSink, type ModuleEvent, Runner, type TlsSettings } from "./runner.js";
-import { GUARD, PROGRAM, SharedState } from "./shared-state.js";
+import { STANDBY, PROGRAM, SharedState } from "./shared-state.js";
 
 /** The receiver of a client's events. */
 export interface SessionListener {
@@ -46,7 +46,7 @@ export function latestSession(): Session {
     return latest;
 }
 
-/** What the guard thread needs to run the same client. */
+/** What the standby thread needs to run the same client. */
 export interface SharedClient {
     readonly memory: WebAssembly.Memory;
     readonly mutex: Int32Array;
@@ -95,7 +95,7 @@ export class Session implements EventSink {
     readonly leases = new Map<number, number>();
     /** The sets of leases, by their numbers in the module. */
     readonly sets = new Map<number, LeaseSet>();
-    readonly #guard = platform().guard;
+    readonly #standby = platform().standby;
     readonly #stateBuffer: SharedArrayBuffer | undefined;
     /** If this client shares its WebAssembly instance with others: all clients of that instance, by number. */
     #commonSessions: Map<number, Session> | undefined;
@@ -189,7 +189,7 @@ export class Session implements EventSink {
         return this;
     }
 
-    /** The handles for the guard thread; `undefined` in runtimes without threads. */
+    /** The handles for the standby thread; `undefined` in runtimes without threads. */
     get shared(): SharedClient | undefined {
         const { instance, client } = this.runner;
         const [{ memory, mutex }, state] = [instance, this.#stateBuffer];
@@ -220,14 +220,14 @@ export class Session implements EventSink {
 
     scheduleCheck(at: number): void {
         if (sessions.has(this)) {
-            this.#guard?.scheduleCheck(this, at);
+            this.#standby?.scheduleCheck(this, at);
         }
     }
 
-    /** Closes the client at the exit of the process. Returns false if the guard thread has to close it instead. */
+    /** Closes the client at the exit of the process. Returns false if the standby thread has to close it instead. */
     closeAtExit(): boolean {
         const { runner } = this;
-        if (runner.state.owner === GUARD) {
+        if (runner.state.owner === STANDBY) {
             return false;
         }
         const before = runner.writeCount;
@@ -236,12 +236,12 @@ export class Session implements EventSink {
         return this.#isClosed || runner.writeCount > before;
     }
 
-    /** Removes a session that has ended from the log, the measurements and the guard. */
+    /** Removes a session that has ended from the log, the measurements and the standby. */
     forget(): void {
         sessions.delete(this);
         this.#commonSessions?.delete(this.runner.client);
         removeClient(this.runner);
-        this.#guard?.forget(this);
+        this.#standby?.forget(this);
     }
 
     handleEvents(events: ModuleEvent[]): void {
@@ -263,7 +263,7 @@ export class Session implements EventSink {
     }
 
     handleTakeover(): void {
-        this.#guard?.handleTakeover(this);
+        this.#standby?.handleTakeover(this);
     }
 
     handleTrap(text: string): void {

@@ -64,8 +64,8 @@ function initialPages(bytes: Uint8Array): number {
 export interface Shareable {
     /** The module for the program's thread. Its data section initializes the memory. */
     readonly programBytes: Uint8Array;
-    /** The module for the guard thread. It has no data section, and so leaves the memory unchanged. */
-    readonly guardBytes: Uint8Array;
+    /** The module for the standby thread. It has no data section, and so leaves the memory unchanged. */
+    readonly standbyBytes: Uint8Array;
     readonly pages: { initial: number; maximum: number; shared: true };
 }
 
@@ -94,7 +94,7 @@ export function toShareable(bytes: Uint8Array): Shareable {
     };
     return {
         programBytes: write([MEMORY]),
-        guardBytes: write([MEMORY, DATA, DATA_COUNT]),
+        standbyBytes: write([MEMORY, DATA, DATA_COUNT]),
         pages: { initial, maximum: MAXIMUM_PAGES, shared: true },
     };
 }

@@ -1,6 +1,6 @@
 /**
- * The state of a client that the program's thread shares with the guard thread. One thread calls the module at a time, and one
- * thread owns the client's connections: the program's, or the guard while the program's thread is blocked.
+ * The state of a client that the program's thread shares with the standby thread. One thread calls the module at a time, and one
+ * thread owns the client's connections: the program's, or the standby while the program's thread is blocked.
  */
 
 // Indexes of the 32-bit cells in the shared buffer.
@@ -21,7 +21,7 @@ const CONTENDED = 2;
 
 // IDs of the two threads.
 export const PROGRAM = 0;
-export const GUARD = 1;
+export const STANDBY = 1;
 
 /** Lets one thread at a time call an instance, which may have several clients. Not reentrant. */
 export class Mutex {
@@ -67,7 +67,7 @@ export class SharedState {
 
     // Hold the instance's mutex while using the members below.
 
-    /** The thread that owns the client's connections and timer: `PROGRAM` or `GUARD`. */
+    /** The thread that owns the client's connections and timer: `PROGRAM` or `STANDBY`. */
     get owner(): number {
         return this.#cells[OWNER] as number;
     }
@@ -85,7 +85,7 @@ export class SharedState {
         this.#cells[TRAPPED] = 1;
     }
 
-    /** The time by which the guard thread looks at the client next; infinite if it does not. */
+    /** The time by which the standby thread looks at the client next; infinite if it does not. */
     get checkAt(): number {
         return this.#checkAt[0] as number;
     }

@@ -1,4 +1,4 @@
-/** The platform of Node, Bun and Deno, as both the program's thread and the guard thread use it. */
+/** The platform of Node, Bun and Deno, as both the program's thread and the standby thread use it. */
 
 import { readFileSync, statSync } from "node:fs";
 import { homedir, hostname, userInfo } from "node:os";
@@ -60,7 +60,7 @@ const environment: Environment = {
     },
 };
 
-export const system: Omit<Platform, "guard" | "load"> = {
+export const system: Omit<Platform, "standby" | "load"> = {
     dial,
     checkTls,
     nativeAdvice:

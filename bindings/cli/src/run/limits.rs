@@ -29,9 +29,9 @@ impl Limits {
         (self.term / 10).min(Duration::from_secs(1))
     }
 
-    /// Returns how much longer the guard lets the command run. Its deadline is later than the
+    /// Returns how much longer the parent lets the command run. Its deadline is later than the
     /// supervisor's, so it acts only if this process stalls.
-    pub(super) fn time_for_guard(self, lease: &Lease) -> Duration {
+    pub(super) fn time_for_parent(self, lease: &Lease) -> Duration {
         lease.remaining().saturating_sub(self.safety_margin() / 2)
     }
 

@@ -3,13 +3,13 @@
 mod ending;
 #[cfg(unix)]
 mod family;
-#[cfg_attr(windows, path = "windows/guard.rs")]
-mod guard;
 mod limits;
 mod metrics;
 mod nested;
 #[cfg_attr(windows, path = "windows/parent.rs")]
 mod parent;
+#[cfg_attr(windows, path = "windows/parent_handle.rs")]
+mod parent_handle;
 #[cfg(unix)]
 mod processes;
 mod protocol;
@@ -39,8 +39,8 @@ use fencelock::{Error, ErrorDetail, ErrorKind, LockSettings, MIN_TTL};
 use self::ending::{EndReason, Ending};
 use self::limits::Limits;
 use self::metrics::Metrics;
-pub(crate) use self::parent::guard;
-pub(crate) use self::protocol::GUARD;
+pub(crate) use self::parent::run_parent;
+pub(crate) use self::protocol::PARENT_SUBCOMMAND;
 use self::signals::Recipient;
 use crate::exit::{self, BUSY, Failure, USAGE};
 use crate::logging::Shown;
@@ -130,23 +130,23 @@ fn termination_signal() -> Option<i32> {
 /// The events that are handled while a command runs.
 #[derive(Debug)]
 enum Event {
-    /// The guard has started the command as this process.
+    /// The parent has started the command as this process.
     #[cfg(unix)]
     Started(rustix::process::Pid),
-    /// This process or the guard received a signal.
+    /// This process or the parent received a signal.
     Signal(i32, Recipient),
-    /// The guard has reported every signal of this number that it received.
+    /// The parent has reported every signal of this number that it received.
     SignalsReported(i32),
     /// The command could not be started: the exit code, and the reason.
     SpawnFailed(u8, String),
     /// The command itself exited with this code; its descendants may still be running.
     CommandExited(u32),
-    /// The command has become a daemon, so the guard must stay: its exit would kill the command.
+    /// The command has become a daemon, so the parent must stay: its exit would kill the command.
     Detached,
     /// The command and all its descendants have exited.
     FamilyExited,
-    /// The guard has exited. Unless [`Event::FamilyExited`] came first, it was killed.
-    GuardExited,
+    /// The parent has exited. Unless [`Event::FamilyExited`] came first, it was killed.
+    ParentExited,
     /// The lease was lost.
     Lost,
 }
@@ -228,15 +228,15 @@ impl Run {
     ) -> Result<Ending, Failure> {
         self.check_grace()?;
         system::adopt_orphans();
-        // Start the guard before any step that can block.
-        let guard = guard::Guard::start(sender.clone())?;
+        // Start the parent before any step that can block.
+        let parent = parent_handle::ParentHandle::start(sender.clone())?;
         let acquired = self.acquire();
         if let (Err(_), Some(signal)) = (&acquired, termination_signal()) {
             // If the whole process group got the signal, die by it, so that an enclosing script
             // stops. An interactive shell continues with the rest of its line, as no command was
             // started.
             let is_for_all = !system::is_interactive_job()
-                && signals::SignalRouter::new(&guard).is_for_all(signal, events);
+                && signals::SignalRouter::new(&parent).is_for_all(signal, events);
             let code = system::code_after(signal);
             return Ok(Ending {
                 reason: EndReason::Signal,
@@ -285,7 +285,7 @@ impl Run {
                 let _ =
                     thread::Builder::new().spawn_scoped(scope, move || metrics.record_start(fence));
             }
-            self.run_command(&lease, sender, events, &guard)
+            self.run_command(&lease, sender, events, &parent)
         });
         client.close();
         let outcome = outcome?;
@@ -392,7 +392,7 @@ impl Run {
         lease: &Lease,
         sender: Sender<Event>,
         events: &Receiver<Event>,
-        guard: &guard::Guard,
+        parent: &parent_handle::ParentHandle,
     ) -> Result<supervisor::Outcome, Failure> {
         let limits = self.limits(lease);
         // After a wait, the lease counts from the last heartbeat, so its renewal may be overdue. If this
@@ -407,9 +407,14 @@ impl Run {
         let foreground = system::Foreground::ours();
         // If we are killed, these files make a `file:` store keep the lock until the command exits.
         let liveness_files = system::liveness_files();
-        guard.begin(&environment, &self.command, &liveness_files, limits.time_for_guard(lease))?;
+        parent.begin(
+            &environment,
+            &self.command,
+            &liveness_files,
+            limits.time_for_parent(lease),
+        )?;
         let supervisor =
-            supervisor::Supervisor { lease, guard, limits, prints_notices: self.prints_notices() };
+            supervisor::Supervisor { lease, parent, limits, prints_notices: self.prints_notices() };
         let outcome = supervisor.supervise(sender, events)?;
         if let Some(foreground) = foreground {
             foreground.restore();

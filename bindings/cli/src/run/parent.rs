@@ -1,4 +1,4 @@
-//! The guard process: it starts the command as its child, and reports the command's exit. It kills
+//! The parent process: it starts the command as its child, and reports the command's exit. It kills
 //! the command if `fencelock run` is killed, or stalls for so long that the lock would be lost.
 
 use std::ffi::OsString;
@@ -42,9 +42,9 @@ enum Event {
     NoChildren,
 }
 
-/// The entry point of the guard process.
-pub(crate) fn guard(socket: RawFd) -> Result<u8, Failure> {
-    // Without a working connection, the guard can only exit.
+/// The entry point of the parent process.
+pub(crate) fn run_parent(socket: RawFd) -> Result<u8, Failure> {
+    // Without a working connection, the parent can only exit.
     let lost = |error: std::io::Error| Failure::new(NOT_EXECUTABLE, error.to_string());
     let socket = take_ownership(socket).map_err(lost)?;
     #[cfg(target_os = "linux")]
@@ -57,7 +57,7 @@ pub(crate) fn guard(socket: RawFd) -> Result<u8, Failure> {
         let _ = signal_hook::flag::register_usize(signal, received.clone(), number);
     }
     let (reporter, unreported) = (socket.try_clone().map_err(lost)?, received.clone());
-    // Ctrl-Z stops the job, but must not stop the guard, which enforces the deadline.
+    // Ctrl-Z stops the job, but must not stop the parent, which enforces the deadline.
     signals::listen(&[SIGTSTP, SIGTTIN, SIGTTOU], move |signal| {
         if signals::FORWARDED.contains(&signal) {
             send_line(&reporter, &format!("heard {signal}"));
@@ -199,7 +199,7 @@ fn start(command: &mut Command) -> std::io::Result<Pid> {
         let us = rustix::process::getpid();
         let end_with_us = move || {
             rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
-            // The guard may have been killed before the death signal was set.
+            // The parent may have been killed before the death signal was set.
             if rustix::process::getppid() == Some(us) { Ok(()) } else { Err(Errno::SRCH.into()) }
         };
         // SAFETY: the closure only calls prctl and getppid, and allocates nothing.

@@ -5,7 +5,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::guard::Guard;
+use super::parent_handle::ParentHandle;
 use super::{Event, TERMINATION_SIGNAL};
 use crate::exit::{Failure, INTERNAL_FAILURE};
 use crate::signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
@@ -15,8 +15,8 @@ pub(super) const FORWARDED: [i32; 6] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR
 
 /// How long a signal may take to reach all processes of a service or a terminal.
 const SIGNAL_WINDOW: Duration = Duration::from_millis(100);
-/// How long to wait for the guard's response, before it is assumed to be stalled.
-const GUARD_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for the parent's response, before it is assumed to be stalled.
+const PARENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Invokes `call` for each forwarded signal and for `others`, instead of their default action.
 pub(super) fn listen(
@@ -57,11 +57,11 @@ pub(super) fn is_pending(signal: u64) -> bool {
     mask.is_some_and(|mask| (1..=64).contains(&signal) && mask >> (signal - 1) & 1 == 1)
 }
 
-/// The process that received a signal: this one, or the guard.
+/// The process that received a signal: this one, or the parent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Recipient {
     ThisProcess,
-    Guard,
+    Parent,
 }
 
 /// A signal that so far only one of the two processes has reported.
@@ -70,22 +70,22 @@ struct PendingSignal {
     signal: i32,
     by: Recipient,
     at: Instant,
-    /// Whether the guard was queried for this signal.
+    /// Whether the parent was queried for this signal.
     is_queried: bool,
 }
 
 /// Distinguishes signals sent to one process from those sent to all, including the command, as by
 /// Ctrl-C in a terminal or when systemd stops a service. The command must get each signal once.
 pub(super) struct SignalRouter<'a> {
-    guard: &'a Guard,
+    parent: &'a ParentHandle,
     pending: Vec<PendingSignal>,
     /// The signals of the last [`SIGNAL_WINDOW`], each with its receiver and time.
     received: Vec<(i32, Recipient, Instant)>,
 }
 
 impl<'a> SignalRouter<'a> {
-    pub(super) fn new(guard: &'a Guard) -> Self {
-        Self { guard, pending: Vec::new(), received: Vec::new() }
+    pub(super) fn new(parent: &'a ParentHandle) -> Self {
+        Self { parent, pending: Vec::new(), received: Vec::new() }
     }
 
     /// Records a signal. Returns true if both processes have now received it, and so has the
@@ -117,9 +117,9 @@ impl<'a> SignalRouter<'a> {
     pub(super) fn take_due(&mut self) -> Option<i32> {
         for one in &mut self.pending {
             if one.by == Recipient::ThisProcess && !one.is_queried && one.left().is_zero() {
-                // On a busy machine, the guard may have received the signal without reporting it
+                // On a busy machine, the parent may have received the signal without reporting it
                 // yet.
-                self.guard.query_signal(one.signal);
+                self.parent.query_signal(one.signal);
                 one.is_queried = true;
             }
         }
@@ -127,8 +127,8 @@ impl<'a> SignalRouter<'a> {
         Some(self.pending.remove(place).signal)
     }
 
-    /// Handles the guard's response to a query. Returns the signal if it has to be forwarded.
-    pub(super) fn handle_guard_response(&mut self, signal: i32) -> Option<i32> {
+    /// Handles the parent's response to a query. Returns the signal if it has to be forwarded.
+    pub(super) fn handle_parent_response(&mut self, signal: i32) -> Option<i32> {
         let place = self.pending.iter().position(|one| one.signal == signal && one.is_queried)?;
         Some(self.pending.remove(place).signal)
     }
@@ -156,11 +156,11 @@ impl<'a> SignalRouter<'a> {
                     return true;
                 }
                 Ok(Event::SignalsReported(received))
-                    if self.handle_guard_response(received) == Some(signal) =>
+                    if self.handle_parent_response(received) == Some(signal) =>
                 {
                     return false;
                 }
-                Ok(Event::GuardExited) | Err(RecvTimeoutError::Disconnected) => return false,
+                Ok(Event::ParentExited) | Err(RecvTimeoutError::Disconnected) => return false,
                 Ok(_) | Err(RecvTimeoutError::Timeout) => {}
             }
             if self.take_due() == Some(signal) {
@@ -172,7 +172,7 @@ impl<'a> SignalRouter<'a> {
 
 impl PendingSignal {
     fn left(&self) -> Duration {
-        (if self.is_queried { GUARD_TIMEOUT } else { SIGNAL_WINDOW })
+        (if self.is_queried { PARENT_TIMEOUT } else { SIGNAL_WINDOW })
             .saturating_sub(self.at.elapsed())
     }
 }

@@ -8,8 +8,8 @@ use fencelock::LossReason;
 use fencelock::blocking::Lease;
 
 use super::Event;
-use super::guard::Guard;
 use super::limits::Limits;
+use super::parent_handle::ParentHandle;
 use super::signals::SignalRouter;
 use super::system;
 use crate::exit::{Failure, INTERNAL_FAILURE, LOST};
@@ -24,7 +24,7 @@ const KILL_INTERVAL: Duration = Duration::from_millis(50);
 /// A command that runs under a lease.
 pub(super) struct Supervisor<'a> {
     pub(super) lease: &'a Lease,
-    pub(super) guard: &'a Guard,
+    pub(super) parent: &'a ParentHandle,
     pub(super) limits: Limits,
     /// Whether to print informational messages.
     pub(super) prints_notices: bool,
@@ -56,7 +56,7 @@ impl Supervisor<'_> {
     /// lease.
     fn terminate(&self, is_max_hold: bool) {
         // Signal first: it matters more than the message, which may have no reader.
-        let is_delivered = self.guard.terminate_family();
+        let is_delivered = self.parent.terminate_family();
         self.report_termination(is_max_hold);
         if !is_delivered {
             self.report_signal_denied();
@@ -71,7 +71,7 @@ impl Supervisor<'_> {
     ) -> Result<Outcome, Failure> {
         let begun = Instant::now();
         self.lease.on_lost(move |_| drop(sender.send(Event::Lost)));
-        let (mut outcome, mut signals) = (Outcome::default(), SignalRouter::new(self.guard));
+        let (mut outcome, mut signals) = (Outcome::default(), SignalRouter::new(self.parent));
         // When the command exited, until the notice about its background processes is printed.
         let mut left_behind = None::<Instant>;
         // When to send the next SIGKILL, and the interval to the one after it.
@@ -85,9 +85,9 @@ impl Supervisor<'_> {
                 outcome.was_terminated = true;
             }
             if !left.is_zero() {
-                self.guard.set_time_limit(self.limits.time_for_guard(self.lease));
+                self.parent.set_time_limit(self.limits.time_for_parent(self.lease));
             }
-            // The lease is renewed at each third of its term, and the guard gets the new time.
+            // The lease is renewed at each third of its term, and the parent gets the new time.
             let mut pause = if left_behind.is_some() { NOTICE_DELAY } else { self.limits.term / 6 };
             pause = pause.min(match kill_at {
                 Some(at) => at.saturating_duration_since(Instant::now()),
@@ -95,13 +95,13 @@ impl Supervisor<'_> {
             });
             match events.recv_timeout(signals.next().map_or(pause, |next| next.min(pause))) {
                 #[cfg(unix)]
-                Ok(Event::Started(command)) => self.guard.track(command),
+                Ok(Event::Started(command)) => self.parent.track(command),
                 Ok(Event::SpawnFailed(code, why)) => return Err(Failure::new(code, why)),
                 Ok(Event::CommandExited(with)) => {
                     outcome.code = Some(with);
                     left_behind = self.prints_notices.then_some(Instant::now());
                 }
-                Ok(Event::Detached) => self.guard.detach(),
+                Ok(Event::Detached) => self.parent.detach(),
                 Ok(Event::FamilyExited) | Err(RecvTimeoutError::Disconnected) => {
                     // The signal that ended the command may have been sent to all, and reach us
                     // only now.
@@ -112,8 +112,8 @@ impl Supervisor<'_> {
                     }
                     return Ok(outcome);
                 }
-                Ok(Event::GuardExited) => {
-                    self.guard.kill_orphans();
+                Ok(Event::ParentExited) => {
+                    self.parent.kill_orphans();
                     outcome.code.get_or_insert(system::KILLED);
                     return Ok(outcome);
                 }
@@ -122,12 +122,12 @@ impl Supervisor<'_> {
                         outcome.for_all = Some(signal);
                         if outcome.code.is_some() && matches!(signal, SIGINT | SIGQUIT) {
                             // Background processes of a shell ignore Ctrl-C.
-                            self.guard.forward_signal(SIGTERM);
+                            self.parent.forward_signal(SIGTERM);
                         }
                     }
                 }
                 Ok(Event::SignalsReported(signal)) => {
-                    if let Some(signal) = signals.handle_guard_response(signal) {
+                    if let Some(signal) = signals.handle_parent_response(signal) {
                         self.forward_signal(signal, outcome.code.is_some());
                     }
                 }
@@ -137,7 +137,7 @@ impl Supervisor<'_> {
                 self.forward_signal(signal, outcome.code.is_some());
             }
             if kill_at.is_some_and(|at| at <= Instant::now()) {
-                self.guard.kill_family();
+                self.parent.kill_family();
                 kill_at = Some(Instant::now() + kill_interval);
                 kill_interval = (kill_interval * 2).min(Duration::from_secs(1));
             }
@@ -149,7 +149,7 @@ impl Supervisor<'_> {
 
     fn forward_signal(&self, signal: i32, has_ended: bool) {
         let is_ignored = has_ended && matches!(signal, SIGINT | SIGQUIT);
-        if !self.guard.forward_signal(if is_ignored { SIGTERM } else { signal }) {
+        if !self.parent.forward_signal(if is_ignored { SIGTERM } else { signal }) {
             self.report_signal_denied();
         }
     }

@@ -157,7 +157,7 @@ impl Leases {
                 }
             };
             if let Some(Lease { fence, until }) = lease {
-                self.guard(lock, claim);
+                self.begin_holder_watch(lock, claim);
                 return Ok(Answer::Granted { grant: Granted::alone(fence), valid_until: until });
             }
             back_off(round, deadline).await;

@@ -200,7 +200,7 @@ impl Leases {
             if self.send_release(&lock, &self.release_call(&lock, holder), deadline).await? {
                 let own = lock.state().holding.take_if(|own| record.is_held_by(&id_of(&own.token)));
                 if let Some(Holding { token, .. }) = own {
-                    lock.state().stop_guarding(&token);
+                    lock.state().stop_holder_watch(&token);
                     signal(Signal::Ended { token, reason: LossReason::Refused });
                 }
                 return Ok(was_held);

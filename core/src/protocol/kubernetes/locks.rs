@@ -10,7 +10,7 @@ use super::Leases;
 use super::api::{Call, Reply, Verb};
 use super::denials::Run;
 use super::errors::refusal;
-use super::guard::Guard;
+use super::holder_watch::HolderWatch;
 use super::names::object_name;
 use super::record::{Place, Record, is_later};
 use super::takeover::Times;
@@ -61,7 +61,7 @@ pub(super) struct State {
     pub(super) watch: Option<Watch>,
     /// Since when a watch has owed an event: it has begun, or a response has shown a change.
     pub(super) unreported_since: Option<Moment>,
-    pub(super) guard: Option<Guard>,
+    pub(super) holder_watch: Option<HolderWatch>,
     /// The denials of each verb on the Lease since that verb was last permitted.
     denials: BTreeMap<Verb, Run>,
 }
@@ -177,7 +177,7 @@ impl Lock {
         if sent.is_none() {
             state.unreported_since = None;
         }
-        state.check_guard(record.as_deref(), version, sent);
+        state.check_holder_watch(record.as_deref(), version, sent);
         let old = state.view.as_ref();
         // Responses and events overtake each other. A request that was sent after the last report
         // is believed in any case, as a restore of etcd lowers the versions.

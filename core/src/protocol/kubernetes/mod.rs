@@ -7,7 +7,7 @@
 //! - `record` parses a Lease, `patches` builds the writes, and `takeover` says who may take it.
 //! - `locks` remembers what this client has seen of each Lease, and `watch` keeps that current.
 //! - `claims` acquires and withdraws, `holding` renews and releases, and `tidy` deletes old Leases.
-//!   `guard` tells a holder of its loss.
+//!   `holder_watch` tells a holder of its loss.
 //!
 //! This file maps requests to them. All of it runs on [`tasks`](super::tasks), without a socket, a
 //! thread or a clock.
@@ -17,7 +17,7 @@ mod claims;
 mod cluster;
 mod denials;
 mod errors;
-mod guard;
+mod holder_watch;
 mod holding;
 mod http;
 mod inspect;
@@ -201,7 +201,7 @@ impl Leases {
                 Response::Done
             }
             Request::LetLapse { claim } => {
-                self.locks.get(&claim.name).state().stop_guarding(&claim.token);
+                self.locks.get(&claim.name).state().stop_holder_watch(&claim.token);
                 Response::Done
             }
             Request::FenceRefresh { .. } => Response::FenceRefresh(None),
@@ -270,7 +270,7 @@ impl Leases {
         lock.state().leaving.insert(id.clone(), false);
         let claim_token = claim.token;
         let leave = |this: Arc<Self>, lock: Arc<Lock>, deadline| async move {
-            lock.state().stop_guarding(&claim_token);
+            lock.state().stop_holder_watch(&claim_token);
             this.leave(&lock, &id, deadline).await
         };
         self.in_order(lock, deadline, leave).await
@@ -283,7 +283,7 @@ impl Leases {
         deadline: Moment,
     ) -> Result<Response> {
         let lock = self.locks.get(&claim.name);
-        lock.state().stop_guarding(&claim.token);
+        lock.state().stop_holder_watch(&claim.token);
         let release = |this: Arc<Self>, lock: Arc<Lock>, deadline| async move {
             this.release(&lock, &claim, was_sent, deadline).await
         };

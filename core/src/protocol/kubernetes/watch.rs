@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use super::Leases;
 use super::api::{Call, Verb};
 use super::errors::{garbled, refusal};
-use super::guard::Cover;
+use super::holder_watch::Cover;
 use super::http::Connection;
 use super::locks::{Lock, State};
 use super::names::{CLIENT, id_of};

@@ -13,7 +13,7 @@ pub(in crate::run) fn list() -> Vec<Process> {
         return Vec::new();
     };
     let text = ps.stdout.take().and_then(|pipe| read_to_string(pipe).ok()).unwrap_or_default();
-    // This may fail in the guard, where another thread reaps all children.
+    // This may fail in the parent, where another thread reaps all children.
     let _ = ps.wait();
     text.lines().filter_map(parse).filter(|process| process.pid != Pid::from_child(&ps)).collect()
 }

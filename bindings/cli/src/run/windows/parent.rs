@@ -1,7 +1,7 @@
-//! The guard process: it starts the command as its child, and reports the command's exit. It kills
+//! The parent process: it starts the command as its child, and reports the command's exit. It kills
 //! the command if `fencelock run` stalls for so long that the lock would be lost.
 //!
-//! The guard also leads the command's process group. Ctrl-Break can only be sent to a group, and
+//! The parent also leads the command's process group. Ctrl-Break can only be sent to a group, and
 //! the leader of a new group ignores Ctrl-C until it opts in, which ordinary commands don't do.
 
 #![expect(unsafe_code, reason = "the standard library knows no consoles or inherited handles")]
@@ -34,8 +34,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long the family has to exit when the console closes. Windows allows 5 s in all, and the lock
 /// still has to be released.
 const CLOSE_GRACE: Duration = Duration::from_secs(3);
-/// Within this time, `fencelock run` forwards a signal that only the guard received. On Windows the
-/// whole group already got such a signal, possibly from the guard itself, so it is not sent again.
+/// Within this time, `fencelock run` forwards a signal that only the parent received. On Windows the
+/// whole group already got such a signal, possibly from the parent itself, so it is not sent again.
 const ECHO_WINDOW: Duration = Duration::from_secs(1);
 
 enum Event {
@@ -48,8 +48,8 @@ enum Event {
     CommandExited(u32),
 }
 
-/// The entry point of the guard process.
-pub(crate) fn guard(requests: i32) -> Result<u8, Failure> {
+/// The entry point of the parent process.
+pub(crate) fn run_parent(requests: i32) -> Result<u8, Failure> {
     let lost = |error: io::Error| Failure::new(NOT_EXECUTABLE, error.to_string());
     let (sender, events) = channel();
     let (received, read) = (sender.clone(), sender.clone());

@@ -1,5 +1,5 @@
 /**
- * Keeps leases and queue positions alive while the program's thread is blocked: a second thread, the guard, then runs the client.
+ * Keeps leases and queue positions alive while the program's thread is blocked: a second thread, the standby, then runs the client.
  * The program's thread takes the client back with its next call.
  *
  * A blocked loop sends nothing to the server, so a call can time out. Some unfinished calls, such as `forceRelease`, fail when
@@ -9,35 +9,35 @@
 
 import { MessageChannel, type MessagePort, receiveMessageOnPort, Worker } from "node:worker_threads";
 import { queueMicrotask } from "../base/globals.js";
-import { GUARD_THREAD_SOURCE } from "./embedded.js";
+import { STANDBY_THREAD_SOURCE } from "./embedded.js";
 import { Kind } from "./exports.js";
 import { load } from "./module.js";
-import type { Guard } from "./platform.js";
+import type { Standby } from "./platform.js";
 import type { ModuleEvent } from "./runner.js";
 import type { Session, SharedClient } from "./session.js";
 import { clockOffset, system } from "./system.js";
 
-/** A message from the program's thread to the guard thread. */
-export type GuardCommand =
+/** A message from the program's thread to the standby thread. */
+export type StandbyCommand =
     /** Look at this client at the time `at`, or earlier. */
-    | { readonly kind: "guard"; readonly id: number; readonly client: SharedClient; readonly at: number }
+    | { readonly kind: "standby"; readonly id: number; readonly client: SharedClient; readonly at: number }
     /** The program's thread has taken the client back. */
     | { readonly kind: "yield"; readonly id: number }
     | { readonly kind: "forget"; readonly id: number }
-    /** Close these clients, then set `GuardWorkerData.closedFlag`. */
+    /** Close these clients, then set `StandbyWorkerData.closedFlag`. */
     | { readonly kind: "close"; readonly ids: number[] };
 
-/** A message from the guard thread: a client's events, or the text of the trap that ended the client. */
-export interface GuardReport {
+/** A message from the standby thread: a client's events, or the text of the trap that ended the client. */
+export interface StandbyReport {
     readonly id: number;
     readonly events: ModuleEvent[];
     readonly trap?: string;
 }
 
-/** The `workerData` of the guard thread. */
-export interface GuardWorkerData {
+/** The `workerData` of the standby thread. */
+export interface StandbyWorkerData {
     readonly port: MessagePort;
-    /** Set to 1 once the guard has closed all clients at the exit of the process. */
+    /** Set to 1 once the standby has closed all clients at the exit of the process. */
     readonly closedFlag: Int32Array;
     /** The module, rewritten to use memory that another thread has initialized. */
     readonly bytes: Uint8Array;
@@ -50,10 +50,10 @@ const EXIT_TIMEOUT_MS = 1200;
 /** The module's log level for warnings. */
 const WARN = 2;
 
-/** The program's side of the guard. It starts the guard thread on first use. */
-export class ThreadGuard implements Guard {
+/** The program's side of the standby. It starts the standby thread on first use. */
+export class ThreadStandby implements Standby {
     readonly #closedFlag = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT));
-    /** The IDs of the clients that were announced to the guard thread. */
+    /** The IDs of the clients that were announced to the standby thread. */
     readonly #ids = new Map<Session, number>();
     readonly #sessions = new Map<number, Session>();
     #lastId = 0;
@@ -70,7 +70,7 @@ export class ThreadGuard implements Guard {
     scheduleCheck(session: Session, at: number): void {
         const id = this.#ids.get(session) ?? this.#add(session);
         try {
-            this.#send({ kind: "guard", id, client: session.shared as SharedClient, at });
+            this.#send({ kind: "standby", id, client: session.shared as SharedClient, at });
         } catch (error) {
             // The runtime may forbid threads. The caller would take that for a trap of the module.
             this.#warn(error as Error);
@@ -86,22 +86,22 @@ export class ThreadGuard implements Guard {
         return this.#lastId;
     }
 
-    #send(command: GuardCommand): void {
+    #send(command: StandbyCommand): void {
         this.#worker ??= system.runDetached(() => this.#start());
         this.#worker.postMessage(command);
     }
 
     #start(): Worker {
         const { port1, port2 } = new MessageChannel();
-        const [bytes, programClockOffset] = [load().guardBytes as Uint8Array, clockOffset()];
-        const workerData: GuardWorkerData = { port: port2, closedFlag: this.#closedFlag, bytes, programClockOffset };
+        const [bytes, programClockOffset] = [load().standbyBytes as Uint8Array, clockOffset()];
+        const workerData: StandbyWorkerData = { port: port2, closedFlag: this.#closedFlag, bytes, programClockOffset };
         // By default Node opens the program's stdout and stderr for a worker, which makes a pipe non-blocking. The program's own
         // `fs.writeSync` could then be cut short.
         const output = { stdout: true, stderr: true };
         const options = { workerData, transferList: [port2], execArgv: [], name: "fencelock", ...output };
-        const worker = new Worker(GUARD_THREAD_SOURCE, { ...options, eval: true });
+        const worker = new Worker(STANDBY_THREAD_SOURCE, { ...options, eval: true });
         worker.on("error", (error) => this.#warn(error));
-        port1.on("message", (report: GuardReport) => this.#handleReport(report));
+        port1.on("message", (report: StandbyReport) => this.#handleReport(report));
         // Neither the port nor the worker may keep the process alive.
         port1.unref();
         worker.unref();
@@ -115,7 +115,7 @@ export class ThreadGuard implements Guard {
         session?.handleEvents([{ kind: Kind.LOG, of: 0, number: 0, detail: WARN, payload: { message, fields: [] } }]);
     }
 
-    #handleReport({ id, events, trap }: GuardReport): void {
+    #handleReport({ id, events, trap }: StandbyReport): void {
         const session = this.#sessions.get(id);
         session?.handleEvents(events);
         if (trap !== undefined) {
@@ -134,7 +134,7 @@ export class ThreadGuard implements Guard {
         }
     }
 
-    #receiveReport(): { message: GuardReport } | undefined {
+    #receiveReport(): { message: StandbyReport } | undefined {
         return this.#port && receiveMessageOnPort(this.#port);
     }
 

@@ -21,7 +21,7 @@ const WATCH_DELAY: Duration = Duration::from_millis(500);
 
 /// A lease whose holder is to be notified of its loss.
 #[derive(Debug)]
-pub(super) struct Guard {
+pub(super) struct HolderWatch {
     token: Token,
     /// When the grant was known, and the Lease's version at that time.
     since: Moment,
@@ -41,49 +41,49 @@ pub(super) enum Cover {
 }
 
 impl State {
-    /// Returns the cover of the guarded lease; `None` if there is none, or if it has run out.
+    /// Returns the cover of the watched lease; `None` if there is none, or if it has run out.
     pub(super) fn cover(&mut self) -> Option<&Cover> {
         if !self.is_held() {
-            self.guard = None;
+            self.holder_watch = None;
         }
-        self.guard.as_ref().map(|guard| &guard.cover)
+        self.holder_watch.as_ref().map(|watch| &watch.cover)
     }
 
     /// Forgets a lease that its holder ends. Its own release must not be reported as a loss.
-    pub(super) fn stop_guarding(&mut self, token: &Token) {
-        self.guard.take_if(|guard| guard.token == *token);
+    pub(super) fn stop_holder_watch(&mut self, token: &Token) {
+        self.holder_watch.take_if(|watch| watch.token == *token);
     }
 
-    /// Signals the loss of the guarded lease, if this state of the Lease is later than its grant and
+    /// Signals the loss of the watched lease, if this state of the Lease is later than its grant and
     /// has another holder. The arguments are those of [`Lock::observe`].
-    pub(super) fn check_guard(
+    pub(super) fn check_holder_watch(
         &mut self,
         record: Option<&Record>,
         version: Option<&str>,
         sent: Option<Moment>,
     ) {
-        let is_lost = |guard: &mut Guard| {
+        let is_lost = |watch: &mut HolderWatch| {
             let follows_grant = match sent {
-                Some(sent) => sent > guard.since,
-                None => version.is_some_and(|version| is_later(version, &guard.version)),
+                Some(sent) => sent > watch.since,
+                None => version.is_some_and(|version| is_later(version, &watch.version)),
             };
-            follows_grant && record.is_none_or(|record| !record.is_held_by(&id_of(&guard.token)))
+            follows_grant && record.is_none_or(|record| !record.is_held_by(&id_of(&watch.token)))
         };
-        if let Some(Guard { token, .. }) = self.guard.take_if(is_lost) {
+        if let Some(HolderWatch { token, .. }) = self.holder_watch.take_if(is_lost) {
             signal(Signal::Ended { token, reason: LossReason::Refused });
         }
     }
 }
 
 impl Leases {
-    /// Guards the lease that the claim has just been granted.
-    pub(super) fn guard(self: &Arc<Self>, lock: &Arc<Lock>, claim: &Claim) {
+    /// Watches the lease that the claim has just been granted.
+    pub(super) fn begin_holder_watch(self: &Arc<Self>, lock: &Arc<Lock>, claim: &Claim) {
         let (token, mut state) = (claim.token, lock.state());
-        if state.guard.as_ref().is_some_and(|guard| guard.token == token) {
+        if state.holder_watch.as_ref().is_some_and(|watch| watch.token == token) {
             return;
         }
         let version = state.view.as_ref().map_or_default(|view| view.version.clone());
-        state.guard = Some(Guard { token, since: now(), version, cover: Cover::None });
+        state.holder_watch = Some(HolderWatch { token, since: now(), version, cover: Cover::None });
         let (leases, lock) = (self.clone(), lock.clone());
         spawn(async move {
             sleep(WATCH_DELAY).await;
@@ -91,13 +91,13 @@ impl Leases {
         });
     }
 
-    /// Has a watch cover the lease with this token, if it is still guarded.
+    /// Has a watch cover the lease with this token, if it is still watched.
     async fn cover(self: &Arc<Self>, lock: &Arc<Lock>, token: &Token) {
         let slot = self.watching.holder_slots.clone().try_acquire_owned().ok();
         let has_own_watch = slot.is_some();
-        match lock.state().guard.as_mut().filter(|guard| guard.token == *token) {
-            Some(guard) => {
-                guard.cover = slot.map_or(Cover::Shared, |slot| Cover::Own { _slot: slot });
+        match lock.state().holder_watch.as_mut().filter(|watch| watch.token == *token) {
+            Some(watch) => {
+                watch.cover = slot.map_or(Cover::Shared, |slot| Cover::Own { _slot: slot });
             }
             None => return,
         }

@@ -1,6 +1,6 @@
-//! The handle of `fencelock run` to the guard: a separate process (`parent.rs`) that is the
-//! command's parent, and kills the command if `fencelock run` is killed. If the guard is killed,
-//! `fencelock run` kills the command instead: see `Event::GuardExited`.
+//! The handle of `fencelock run` to the *parent*: a separate process (`parent.rs`) that starts the
+//! command, and kills it if `fencelock run` is killed. If the parent is killed,
+//! `fencelock run` kills the command instead: see `Event::ParentExited`.
 
 use std::cell::Cell;
 use std::ffi::{OsStr, OsString};
@@ -23,38 +23,38 @@ use rustix::process::{Pid, Signal, WaitOptions, wait};
 
 use super::Event;
 use super::family::{Family, SignalScope};
-use super::protocol::{self, GUARD, VARIABLES};
+use super::protocol::{self, PARENT_SUBCOMMAND, VARIABLES};
 use super::system::has_terminal;
 use crate::exit::{Failure, NOT_EXECUTABLE};
 
-/// The guard's process name. It differs from ours, so that `killall fencelock` doesn't kill both.
+/// The parent's process name. It differs from ours, so that `killall fencelock` doesn't kill both.
 pub(super) const NAME: &str = "command-guard";
 
-/// The connection to the guard. The guard reads lines: first the command to run, then repeatedly
+/// The connection to the parent. The parent reads lines: first the command to run, then repeatedly
 /// for how many ms the command may continue. It detects our exit by the closed socket. It responds
 /// in lines, too: see [`protocol`].
-pub(super) struct Guard {
+pub(super) struct ParentHandle {
     pid: Option<Pid>,
     socket: UnixStream,
-    /// The guard's process, unless it has to outlive this one.
+    /// The parent's process, unless it has to outlive this one.
     child: Cell<Option<Child>>,
     family: Family,
 }
 
-/// Kills and reaps the guard, as the init process of a container may not reap orphans. The
-/// command's family has exited by now, or was never started, so the guard has nothing left to do.
-impl Drop for Guard {
+/// Kills and reaps the parent, as the init process of a container may not reap orphans. The
+/// command's family has exited by now, or was never started, so the parent has nothing left to do.
+impl Drop for ParentHandle {
     fn drop(&mut self) {
-        // After a panic the command may still be running, and the guard has to kill it.
+        // After a panic the command may still be running, and the parent has to kill it.
         let Some(mut child) = self.child.take().filter(|_| !thread::panicking()) else { return };
-        // If `kill_orphans` has reaped the guard, its pid may have been reused.
+        // If `kill_orphans` has reaped the parent, its pid may have been reused.
         if matches!(child.try_wait(), Ok(None)) && child.kill().is_ok() {
             let _ = child.wait();
         }
     }
 }
 
-/// Returns the path of this program, which the guard runs, too. Linux has it in `/proc`, without
+/// Returns the path of this program, which the parent runs, too. Linux has it in `/proc`, without
 /// which the command's family couldn't be found either.
 fn own_program() -> Result<PathBuf, Failure> {
     std::env::current_exe().map_err(|error| {
@@ -67,16 +67,16 @@ fn own_program() -> Result<PathBuf, Failure> {
     })
 }
 
-impl Guard {
+impl ParentHandle {
     pub(super) fn start(events: Sender<Event>) -> Result<Self, Failure> {
         let cannot =
             |error| Failure::new(NOT_EXECUTABLE, format!("can't start a process: {error}"));
-        let (socket, guard_socket) = UnixStream::pair().map_err(cannot)?;
-        fcntl_setfd(&guard_socket, FdFlags::empty()).map_err(|error| cannot(error.into()))?;
+        let (socket, parent_socket) = UnixStream::pair().map_err(cannot)?;
+        fcntl_setfd(&parent_socket, FdFlags::empty()).map_err(|error| cannot(error.into()))?;
         let mut command = Command::new(own_program()?);
-        command.arg0(NAME).arg(GUARD).arg(guard_socket.as_raw_fd().to_string());
+        command.arg0(NAME).arg(PARENT_SUBCOMMAND).arg(parent_socket.as_raw_fd().to_string());
         if !has_terminal() {
-            // A signal that kills our group must not kill the guard.
+            // A signal that kills our group must not kill the parent.
             command.process_group(0);
         }
         let child = command.spawn().map_err(cannot)?;
@@ -89,12 +89,12 @@ impl Guard {
         })
     }
 
-    /// Lets the guard outlive this process, as the parent of a command that has become a daemon.
+    /// Lets the parent outlive this process, for a command that has become a daemon.
     pub(super) fn detach(&self) {
         self.child.take();
     }
 
-    /// Makes the guard start the command. The command inherits `files`, and so keeps them open.
+    /// Makes the parent start the command. The command inherits `files`, and so keeps them open.
     ///
     /// The first time limit is in the same write, as this process may stall right after it.
     pub(super) fn begin(
@@ -129,7 +129,7 @@ impl Guard {
             })
     }
 
-    /// Notes the command's process, so that its family can be found without the guard.
+    /// Notes the command's process, so that its family can be found without the parent.
     pub(super) fn track(&self, command: Pid) {
         self.family.add(command);
     }
@@ -139,7 +139,7 @@ impl Guard {
         self.family.refresh();
     }
 
-    /// Makes the guard report any pending signal, followed by [`Event::SignalsReported`].
+    /// Makes the parent report any pending signal, followed by [`Event::SignalsReported`].
     pub(super) fn query_signal(&self, signal: i32) {
         self.send_line(&format!("heard {signal}"));
     }
@@ -162,7 +162,7 @@ impl Guard {
             return self.family.signal(signal, SignalScope::Session, self.pid);
         }
         let is_permitted = self.family.may_signal(SignalScope::Session);
-        // The guard sends the signal, as it has to see each member before its parent dies of it.
+        // The parent sends the signal, as it has to see each member while the tree is still whole.
         self.send_line(&format!("signal {}", signal.as_raw()));
         is_permitted
     }
@@ -170,12 +170,12 @@ impl Guard {
     pub(super) fn kill_family(&self) {
         self.family.signal(Signal::KILL, SignalScope::All, self.pid);
         if self.family.loses_orphans() {
-            // The guard scans more often, so it may know further members.
+            // The parent scans more often, so it may know further members.
             self.send_line(&format!("signal {}", Signal::KILL.as_raw()));
         }
     }
 
-    /// Kills and reaps the family after the guard was killed.
+    /// Kills and reaps the family after the parent was killed.
     pub(super) fn kill_orphans(&self) {
         loop {
             self.family.signal(Signal::KILL, SignalScope::All, None);
@@ -194,7 +194,7 @@ impl Guard {
     }
 
     fn send_line(&self, what: &str) {
-        // If the write fails, the guard has exited, which is reported as an event.
+        // If the write fails, the parent has exited, which is reported as an event.
         let _ = (&self.socket).write_all(format!("{what}\n").as_bytes());
     }
 }
@@ -208,11 +208,12 @@ mod tests {
     #[test]
     fn the_command_comes_with_its_time_limit() {
         let (socket, mut other_end) = UnixStream::pair().unwrap();
-        let guard = Guard { pid: None, socket, child: Cell::new(None), family: Family::new() };
+        let parent =
+            ParentHandle { pid: None, socket, child: Cell::new(None), family: Family::new() };
         let environment = VARIABLES.map(|_| String::new());
-        let begun = guard.begin(&environment, &["true".into()], &[], Duration::from_secs(2));
+        let begun = parent.begin(&environment, &["true".into()], &[], Duration::from_secs(2));
         assert!(begun.is_ok());
-        drop(guard);
+        drop(parent);
         let mut sent = String::new();
         other_end.read_to_string(&mut sent).unwrap();
         assert!(sent.ends_with("true\0go 2000\n"), "{sent:?}");

@@ -1,28 +1,28 @@
-/** The entry point of the guard thread. `guard.ts` explains its purpose. */
+/** The entry point of the standby thread. `standby.ts` explains its purpose. */
 
 import { parentPort, workerData } from "node:worker_threads";
 import { Kind } from "./exports.js";
-import type { GuardCommand, GuardReport, GuardWorkerData } from "./guard.js";
+import type { StandbyCommand, StandbyReport, StandbyWorkerData } from "./standby.js";
 import { Instance } from "./instance.js";
 import { setPlatform } from "./platform.js";
 import { delayUntil, type EventSink, type ModuleEvent, Runner } from "./runner.js";
 import { EXIT_CALL, type SharedClient } from "./session.js";
-import { GUARD, Mutex, PROGRAM, SharedState } from "./shared-state.js";
+import { STANDBY, Mutex, PROGRAM, SharedState } from "./shared-state.js";
 import { clockOffset, system } from "./system.js";
 
-const { port, closedFlag, bytes, programClockOffset } = workerData as GuardWorkerData;
+const { port, closedFlag, bytes, programClockOffset } = workerData as StandbyWorkerData;
 const clockSkew = programClockOffset - clockOffset();
-setPlatform({ ...system, load: () => bytes, clock: () => system.clock() + clockSkew, guard: undefined });
+setPlatform({ ...system, load: () => bytes, clock: () => system.clock() + clockSkew, standby: undefined });
 
 const compiled = new WebAssembly.Module(bytes);
 const NEVER = Number.POSITIVE_INFINITY;
 
-const clients = new Map<number, GuardedClient>();
+const clients = new Map<number, StandbyClient>();
 /** The IDs of the clients that still have to close before the process exits. */
 const closing = new Set<number>();
 
-/** A client as the guard thread sees it. */
-class GuardedClient implements EventSink {
+/** A client as the standby thread sees it. */
+class StandbyClient implements EventSink {
     readonly #runner: Runner;
     /** When the timer is due. */
     #checkAt = NEVER;
@@ -33,7 +33,7 @@ class GuardedClient implements EventSink {
         { memory, mutex, state, client }: SharedClient,
     ) {
         const instance = new Instance(compiled, memory, new Mutex(mutex));
-        this.#runner = new Runner(instance, new SharedState(state), GUARD, system.dial, this);
+        this.#runner = new Runner(instance, new SharedState(state), STANDBY, system.dial, this);
         this.#runner.client = client;
     }
 
@@ -95,7 +95,7 @@ class GuardedClient implements EventSink {
         this.#markClosed();
     }
 
-    #report(report: GuardReport): void {
+    #report(report: StandbyReport): void {
         port.postMessage(report);
     }
 
@@ -107,15 +107,15 @@ class GuardedClient implements EventSink {
     }
 }
 
-parentPort?.on("message", (command: GuardCommand) => {
+parentPort?.on("message", (command: StandbyCommand) => {
     if (command.kind === "close") {
         command.ids.forEach((id) => void closing.add(id));
         command.ids.forEach((id) => void clients.get(id)?.close());
         return;
     }
     let client = clients.get(command.id);
-    if (command.kind === "guard") {
-        client ??= new GuardedClient(command.id, command.client);
+    if (command.kind === "standby") {
+        client ??= new StandbyClient(command.id, command.client);
         clients.set(command.id, client);
         client.scheduleCheck(command.at);
     } else if (command.kind === "yield") {

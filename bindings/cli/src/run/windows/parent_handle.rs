@@ -1,5 +1,5 @@
-//! The handle of `fencelock run` to the guard: a separate process (`parent.rs`) that is the
-//! command's parent, in a job object. Windows kills that job if this process is killed.
+//! The handle of `fencelock run` to the parent: a separate process (`parent.rs`) that starts the
+//! command in a job object. Windows kills that job if this process is killed.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -17,36 +17,36 @@ use windows_sys::Win32::System::Threading::{CREATE_NEW_PROCESS_GROUP, CREATE_NO_
 
 use super::Event;
 use super::parent::set_inherited;
-use super::protocol::{self, GUARD, VARIABLES};
+use super::protocol::{self, PARENT_SUBCOMMAND, VARIABLES};
 use super::windows::job::Job;
 use super::windows::program;
 use crate::exit::{Failure, NOT_EXECUTABLE};
 use crate::signal::SIGTERM;
 
-/// How long the guard has to end by itself, before its job is closed.
+/// How long the parent has to end by itself, before its job is closed.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The connection to the guard. The guard reads lines: the handle for its responses, the command to
+/// The connection to the parent. The parent reads lines: the handle for its responses, the command to
 /// run, and then repeatedly for how many ms the command may continue.
-pub(super) struct Guard {
-    // The drop order matters: close the guard's input, wait for its exit, and then close its job.
+pub(super) struct ParentHandle {
+    // The drop order matters: close the parent's input, wait for its exit, and then close its job.
     requests: PipeWriter,
     _end: ExitWaiter,
     job: Job,
 }
 
-/// Waits for the guard's exit when dropped. A guard that is killed during startup may be creating a
+/// Waits for the parent's exit when dropped. A parent that is killed during startup may be creating a
 /// console, whose half-initialised host process would keep our output open forever.
 struct ExitWaiter(Receiver<()>);
 
 impl Drop for ExitWaiter {
     fn drop(&mut self) {
-        // The guard's exit drops the sender, which ends this wait with an error.
+        // The parent's exit drops the sender, which ends this wait with an error.
         let _ = self.0.recv_timeout(EXIT_TIMEOUT);
     }
 }
 
-impl Guard {
+impl ParentHandle {
     pub(super) fn start(events: Sender<Event>) -> Result<Self, Failure> {
         Self::try_start(events).map_err(|error| {
             Failure::new(NOT_EXECUTABLE, format!("can't start a process: {error}"))
@@ -54,33 +54,33 @@ impl Guard {
     }
 
     fn try_start(events: Sender<Event>) -> io::Result<Self> {
-        let ((guard_requests, requests), (responses, guard_responses)) = (pipe()?, pipe()?);
-        set_inherited(&guard_requests, true)?;
-        set_inherited(&guard_responses, true)?;
+        let ((parent_requests, requests), (responses, parent_responses)) = (pipe()?, pipe()?);
+        set_inherited(&parent_requests, true)?;
+        set_inherited(&parent_responses, true)?;
         // Ctrl-Break needs a console, and Windows would show a window for a new one.
         let has_console = File::options().write(true).open("CONOUT$").is_ok();
         let mut child = Command::new(std::env::current_exe()?)
-            .args([GUARD, &guard_requests.as_raw_handle().addr().to_string()])
+            .args([PARENT_SUBCOMMAND, &parent_requests.as_raw_handle().addr().to_string()])
             .creation_flags(
                 CREATE_NEW_PROCESS_GROUP | if has_console { 0 } else { CREATE_NO_WINDOW },
             )
             .spawn()?;
-        // The guard starts nothing before its first request, so the command is always in the job.
+        // The parent starts nothing before its first request, so the command is always in the job.
         let job = Job::of(&child)?;
         let (lives, end) = channel();
-        let guard = Self { requests, _end: ExitWaiter(end), job };
-        guard.send_line(&guard_responses.as_raw_handle().addr().to_string())?;
+        let parent = Self { requests, _end: ExitWaiter(end), job };
+        parent.send_line(&parent_responses.as_raw_handle().addr().to_string())?;
         protocol::spawn_reader(responses, events.clone())?;
-        // The pipe outlives the guard if the host of its console has inherited it.
+        // The pipe outlives the parent if the host of its console has inherited it.
         thread::Builder::new().spawn(move || {
             let _ = child.wait();
             drop((child, lives));
-            events.send(Event::GuardExited)
+            events.send(Event::ParentExited)
         })?;
-        Ok(guard)
+        Ok(parent)
     }
 
-    /// Makes the guard start the command, which must be the last words of our own command line.
+    /// Makes the parent start the command, which must be the last words of our own command line.
     pub(super) fn begin(
         &self,
         environment: &[String; VARIABLES.len()],
@@ -100,16 +100,16 @@ impl Guard {
         })
     }
 
-    /// Does nothing: a command can't leave its job object, so the guard never has to outlive us.
+    /// Does nothing: a command can't leave its job object, so the parent never has to outlive us.
     #[expect(clippy::unused_self, reason = "Unix needs it")]
     pub(super) fn detach(&self) {}
 
     pub(super) fn set_time_limit(&self, time: Duration) {
-        // Write errors are ignored here and below, as the guard's exit is reported as an event.
+        // Write errors are ignored here and below, as the parent's exit is reported as an event.
         let _ = self.send_line(&format!("go {}", time.as_millis()));
     }
 
-    /// Makes the guard report any pending signal, followed by [`Event::SignalsReported`].
+    /// Makes the parent report any pending signal, followed by [`Event::SignalsReported`].
     pub(super) fn query_signal(&self, signal: i32) {
         let _ = self.send_line(&format!("heard {signal}"));
     }
@@ -125,12 +125,12 @@ impl Guard {
         true
     }
 
-    /// Kills the whole job. That includes the guard, so [`Event::GuardExited`] follows.
+    /// Kills the whole job. That includes the parent, so [`Event::ParentExited`] follows.
     pub(super) fn kill_family(&self) {
         self.job.kill();
     }
 
-    /// Kills the command's family after the guard was killed, and waits until it has exited.
+    /// Kills the command's family after the parent was killed, and waits until it has exited.
     pub(super) fn kill_orphans(&self) {
         self.job.kill();
         while self.job.processes().is_ok_and(|count| count > 0) {
