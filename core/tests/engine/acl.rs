@@ -37,6 +37,7 @@ const OPTIONAL_RULES: [&str; 15] = [
     "+client|tracking",
 ];
 
+/// The documented rules without `+info`, which some providers withhold.
 pub(crate) fn rules(stage: &Stage) -> Vec<String> {
     let page = include_str!("../../../docs/stores/redis-operations.md");
     let line = page.lines().find_map(|line| line.strip_prefix("    ACL SETUSER app on >secret "));
@@ -49,7 +50,12 @@ pub(crate) fn rules(stage: &Stage) -> Vec<String> {
     }
     let old = stage.server.is_redis_6();
     let known = |rule: &&str| !old || !["+spublish", "+pubsub|shardnumsub"].contains(rule);
-    line.unwrap().split(' ').filter(known).map(str::to_owned).collect()
+    line.unwrap()
+        .split(' ')
+        .filter(known)
+        .filter(|rule| *rule != "+info")
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Creates a user with the password `secret` and these ACL rules.
