@@ -576,6 +576,56 @@ def test_a_request_that_fails_before_its_acquire_frees_no_other_lease(name: str)
     handle("1")
 
 
+@pytest.mark.parametrize("has_own_context", [True, False])
+def test_a_generator_that_fails_before_its_acquire_frees_no_lease_of_its_thread(
+    name: str, has_own_context: bool
+) -> None:
+    lock = DistributedLock(name)
+
+    def dependency(text: str) -> Generator[None]:
+        try:
+            int(text)
+            lock.acquire()
+            yield
+        finally:
+            lock.release()
+
+    holder, failing = dependency("1"), dependency("no number")
+    next(holder)
+    with pytest.raises(fencelock.NotHeldError):
+        Context().run(next, failing) if has_own_context else next(failing)
+    assert lock.locked()
+    holder.close()
+    assert not lock.locked()
+
+
+def test_a_pools_release_after_a_failure_frees_no_lease_of_its_thread(name: str) -> None:
+    """`asyncio.to_thread` runs each call in a new context, on whichever thread is idle."""
+    lock, holder = DistributedLock(name), Context()
+    with ThreadPoolExecutor(1) as pool:
+        assert pool.submit(holder.run, lock.acquire).result(HANG_LIMIT)
+        assert not in_thread(lambda: lock.acquire(blocking=False))
+        with pytest.raises(fencelock.NotHeldError):
+            pool.submit(Context().run, lock.release).result(HANG_LIMIT)
+        assert pool.submit(holder.run, lock.release).result(HANG_LIMIT)
+        # Without a rival, the thread's lease is the only one that a release can mean.
+        assert pool.submit(Context().run, lock.acquire).result(HANG_LIMIT)
+        assert pool.submit(Context().run, lock.release).result(HANG_LIMIT)
+
+
+def test_a_generator_may_give_up_its_callers_lease_for_a_while(name: str) -> None:
+    lock = DistributedLock(name)
+
+    def unlocked() -> Generator[bool]:
+        lock.release()
+        yield lock.locked()
+        lock.acquire()
+
+    lock.acquire()
+    assert list(unlocked()) == [False]
+    assert lock.release()
+
+
 def test_a_function_releases_the_lease_that_a_pool_acquired_for_it(name: str) -> None:
     lock = DistributedLock(name)
     with ThreadPoolExecutor(1) as pool:

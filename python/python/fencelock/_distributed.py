@@ -369,8 +369,8 @@ class DistributedLock:
         if lease is None:
             raise NotHeldError(
                 f"lock {self.lock_name!r}: this thread does not hold it; release once, after an "
-                "acquire() that has succeeded. To release in another thread, give each caller a "
-                "DistributedLock of its own",
+                "acquire() that has succeeded. To release in another thread, or through a pool, "
+                "give each caller a DistributedLock of its own",
                 lock=self.lock_name,
             )
         lease._release_at_scope_end()

@@ -7,8 +7,14 @@ out. So it ends the first of these that exists:
 2. None, if the caller's own last acquire has failed.
 3. The lease that the calling thread or greenlet acquired.
 4. The object's only lease, if the object has never had two callers at a time. A caller counts from
-   its first acquire until another caller releases its lease. But if the function that acquired and
-   the one that releases each do both, nothing was handed over: the second has skipped its acquire.
+   its first acquire until another caller releases its lease.
+
+A thread serves many requests. So 3 and 4 leave another caller's lease alone if:
+
+- The function that acquired and the one that releases each do both. Then nothing was handed over,
+  and the second has skipped its acquire.
+- A pool called `acquire` itself, as for `asyncio.to_thread`, and another acquire has begun since.
+  Nothing links a pool's calls, so the release may follow that acquire's timeout.
 """
 
 from __future__ import annotations
@@ -63,6 +69,7 @@ class Hold:
         "is_of_block",
         "key",
         "lease",
+        "number",
         "waits",
         "was_granted",
         "work",
@@ -74,6 +81,8 @@ class Hold:
         self.caller = _this_caller()
         # The function that has called `acquire`.
         self.code: CodeType | None = None
+        # How many acquires its object had begun, with this one.
+        self.number = 0
         self.work = _work.current_work(self.caller.id)
         self.lease: Lease | None = None
         self.was_granted = False
@@ -163,7 +172,7 @@ class Owners:
         "__weakref__",
         "_by_generator",
         "_callers",
-        "_has_tried",
+        "_calls",
         "cells",
         "identity",
         "is_shared",
@@ -177,11 +186,11 @@ class Owners:
         self.sole: Hold | None = None
         self._by_generator: WeakKeyDictionary[object, Hold] | None = None
         self._callers: set[_Caller] = set()
-        self._has_tried = False
+        self._calls = 0
 
     def begin_acquire(self, hold: Hold, frame: FrameType | None) -> Entry:
         """Notes a call of `acquire`. Returns its entry for `acquired`, to add after the grant."""
-        self._has_tried = True
+        hold.number = self._calls = self._calls + 1
         hold.caller.failed_at = self.identity
         if not self.is_shared:
             self._callers.add(hold.caller)
@@ -197,7 +206,7 @@ class Owners:
 
     def take_for_release(self, key: LockKey, frame: FrameType | None) -> Lease | None:
         """Ends the hold that the caller's `release()` is meant for, and returns its lease."""
-        if not self._has_tried:
+        if not self._calls:
             # After an acquire of its own, the caller's `finally` could release an outer caller's.
             hold = self._find_discarded(key)
         elif self.cells.thread_local:
@@ -212,17 +221,22 @@ class Owners:
 
     def _find_own(self, caller: _Caller, frame: FrameType | None) -> Hold | None:
         has_failed = caller.failed_at is self.identity
-        if (generator := frame and frame.f_generator) is not None and self._by_generator is not None:
+        generator = frame and frame.f_generator
+        if generator is not None and self._by_generator is not None:
             own = self._by_generator.pop(generator, None)
             if own is not None and own.lease is not None:
                 return own
             has_failed |= own is not None and not own.was_granted
-        sole = None if self.is_shared else self.sole
-        if sole and _does_both(sole.code) and _does_both(frame and frame.f_code):
-            sole = None
-        for hold in (self.cells.for_caller().hold, sole):
+        code = frame and frame.f_code
+        for hold in (self.cells.for_caller().hold, None if self.is_shared else self.sole):
             if hold is not None and hold.lease is not None:
-                return None if has_failed and hold.caller is not caller else hold
+                if hold.caller is caller:
+                    # A generator's own lease was found above, so this is that of another run.
+                    return None if generator is not None and hold.code is code else hold
+                is_paired = _does_both(hold.code) and _does_both(code)
+                is_by_pool = hold.code is None or "acquire" not in hold.code.co_names
+                has_rival = is_by_pool and hold.number != self._calls
+                return None if has_failed or is_paired or has_rival else hold
         return None
 
     def _find_discarded(self, key: LockKey) -> Hold | None:
