@@ -87,8 +87,8 @@ class DistributedLock:
     Any thread may release if there is no doubt whose lease that is: if one caller at a time has
     used the object, or the generator that acquired releases, as in a dependency of FastAPI.
     Otherwise only the thread that acquired can. So a `finally: release()` after a timeout, or after
-    an error before its `acquire()`, can't release another caller's lock. A `with` releases its own lease in any thread. With gevent and
-    eventlet, each greenlet counts as a thread.
+    an error before its `acquire()`, can't release another caller's lock. A `with` releases its own
+    lease in any thread. With gevent and eventlet, each greenlet counts as a thread.
 
     Args:
         lock_name: The lock's name, 1 to 512 bytes in UTF-8.
