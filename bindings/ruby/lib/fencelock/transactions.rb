@@ -3,8 +3,8 @@
 require_relative "transactions/databases"
 require_relative "transactions/hook_marker"
 require_relative "transactions/hooks"
-require_relative "transactions/keeper"
 require_relative "transactions/orphans"
+require_relative "transactions/transaction_leases"
 require_relative "transactions/usage"
 
 module Fencelock
@@ -19,7 +19,7 @@ module Fencelock
       return unless Hooks.install
 
       found = Databases.open_transactions
-      new(found) if found.any? || Keeper.in_callbacks.any?
+      new(found) if found.any? || TransactionLeases.in_callbacks.any?
     end
 
     # `transactions` has the outermost joinable transaction of each database.
@@ -30,23 +30,23 @@ module Fencelock
     # Asks the transactions to keep a lease, in place of its release. Returns whether a transaction keeps it.
     def keep(lease)
       handle = Native.signed(lease.handle)
-      used = start_keepers(@transactions.select { |each| Usage.of(each.connection).used_since?(lease.taken_at) })
-      numbers = used.flat_map { |keeper| keeper.offer(handle, lease) }
+      used = start_leases(@transactions.select { |each| Usage.of(each.connection).used_since?(lease.taken_at) })
+      numbers = used.flat_map { |leases| leases.offer(handle, lease) }
       unless Fencelock.call_uniffi { FencelockCalls.keep_lease(numbers, handle) }
-        used.each { |keeper| keeper.leases.delete(handle) }
+        used.each { |leases| leases.by_handle.delete(handle) }
         return false
       end
-      keeping(lease).each { |transaction| Keeper.of(transaction).note_failure } if lease.failed?
+      keeping(lease).each { |transaction| TransactionLeases.of(transaction).note_failure } if lease.failed?
       true
     end
 
-    # Appends a kept lease of the lock to `leases`, if one can take the place of an acquire. Returns the timeout, in
+    # Appends a kept lease of the lock to `lent`, if one can take the place of an acquire. Returns the timeout, in
     # seconds, of a wait for which the program gives none; nil for no limit.
-    def lend(leases, client, name, options)
+    def lend(lent, client, name, options)
       Thread.handle_interrupt(UNINTERRUPTED) do
         lock = [client.handle, name, Native.signed(options.handle)]
         found = Fencelock.call_uniffi { FencelockCalls.acquire_in_transaction(numbers, *lock) }
-        leases << keepers.filter_map { |keeper| keeper.leases[found.lease] }.first.lend if found.lease
+        lent << all_leases.filter_map { |leases| leases.by_handle[found.lease] }.first.lend if found.lease
         found.default_timeout&.fdiv(1000)
       end
     end
@@ -67,27 +67,27 @@ module Fencelock
 
       savepoints = transactions.map { |transaction| transaction.connection.current_transaction }
       states = (transactions | savepoints).map(&:state)
-      transactions.each { |transaction| Keeper.of(transaction).jobs[lease] = states }
+      transactions.each { |transaction| TransactionLeases.of(transaction).jobs[lease] = states }
     end
 
     # Whether the job of this lease has run inside these transactions, and was not rolled back.
-    def job_done?(lease) = keepers.any? { |keeper| keeper.job_done?(lease) }
+    def job_done?(lease) = all_leases.any? { |leases| leases.job_done?(lease) }
 
     # Calls the block after the last of the transactions has ended and released its locks.
     def after_end(&block)
-      keepers = start_keepers(@transactions) + Keeper.in_callbacks
-      keepers.each { |keeper| keeper.postponed << -> { block.call if keepers.all?(&:ended?) } }
+      awaited = start_leases(@transactions) + TransactionLeases.in_callbacks
+      awaited.each { |leases| leases.postponed << -> { block.call if awaited.all?(&:ended?) } }
     end
 
     private
 
-    def keepers = @transactions.filter_map { |transaction| Keeper.of(transaction) } + Keeper.in_callbacks
+    def all_leases = @transactions.filter_map { |each| TransactionLeases.of(each) } + TransactionLeases.in_callbacks
 
-    def numbers = keepers.flat_map(&:numbers)
+    def numbers = all_leases.flat_map(&:numbers)
 
-    def keeping(lease) = @transactions.select { |each| Keeper.of(each)&.leases&.key?(Native.signed(lease.handle)) }
+    def keeping(lease) = @transactions.select { |each| TransactionLeases.of(each)&.include?(lease) }
 
-    def start_keepers(transactions) = transactions.map { |each| Keeper.of(each) || Keeper.start(each) }
+    def start_leases(transactions) = transactions.map { |each| TransactionLeases.start(each) }
   end
   private_constant :Transactions
 end

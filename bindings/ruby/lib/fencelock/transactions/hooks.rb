@@ -2,9 +2,9 @@
 
 module Fencelock
   class Transactions
-    # Reports the use of a connection to its {Usage}, and the end of a transaction to its {Keeper}. Active Record's own
-    # callbacks can't do that, as they run in the order of their registration. The check of the leases must follow the
-    # program's `before_commit` callbacks, and their release must precede its `after_commit` callbacks.
+    # Reports the use of a connection to its {Usage}, and the end of a transaction to its {TransactionLeases}. Active
+    # Record's own callbacks can't do that, as they run in the order of their registration. The check of the leases must
+    # follow the program's `before_commit` callbacks, and their release must precede its `after_commit` callbacks.
     # @api private
     module Hooks
       @installed_at = nil
@@ -56,7 +56,7 @@ module Fencelock
           transaction = current_transaction
           super
         ensure
-          Keeper.of(transaction)&.then { |keeper| keeper.finish if transaction.state.completed? }
+          TransactionLeases.of(transaction)&.then { |leases| leases.finish if transaction.state.completed? }
         end
       end
 
@@ -68,15 +68,15 @@ module Fencelock
           super
           has_passed = true
         ensure
-          Keeper.of(self)&.finish unless has_passed
+          TransactionLeases.of(self)&.finish unless has_passed
         end
 
         def commit
-          keeper = Keeper.of(self) or return super
+          leases = TransactionLeases.of(self) or return super
 
           begin
-            keeper.check
-            keeper.undo_jobs if Databases.failed?(connection)
+            leases.check
+            leases.undo_jobs if Databases.failed?(connection)
             super
           rescue ::ActiveRecord::ActiveRecordError
             has_database_failed = true
@@ -86,9 +86,9 @@ module Fencelock
             # `commit_transaction` or a `throw`. The rollback also waits for an interrupted COMMIT, which must not take
             # effect after the locks are released.
             if state.committed?
-              keeper.finish_commit
+              leases.finish_commit
             else
-              state.completed? || has_database_failed ? keeper.finish : connection.rollback_transaction(self)
+              state.completed? || has_database_failed ? leases.finish : connection.rollback_transaction(self)
             end
           end
         end
@@ -96,13 +96,13 @@ module Fencelock
         def rollback
           super
         ensure
-          Keeper.of(self)&.finish
+          TransactionLeases.of(self)&.finish
         end
 
         # Releases the locks if `rollback` has not. Rails 6.1 skips `rollback` if the database has rolled back by
         # itself, as after a deadlock.
         def rollback_records
-          Keeper.of(self)&.finish
+          TransactionLeases.of(self)&.finish
           super
         end
       end
@@ -120,7 +120,7 @@ module Fencelock
           super
         ensure
           dropped = manager && !manager.equal?(transaction_manager) && Databases.outermost(manager)
-          Keeper.of(dropped)&.finish if dropped
+          TransactionLeases.of(dropped)&.finish if dropped
         end
 
         private

@@ -3,32 +3,32 @@
 module Fencelock
   class Transactions
     # Frees the locks of transactions that nobody will end, as after `begin_transaction` on a thread that has died.
-    # Ruby reports no thread's end, so a thread looks at the open {Keeper}s for as long as there are any.
+    # Ruby reports no thread's end, so a thread looks at the open {TransactionLeases} for as long as there are any.
     # @api private
     module Orphans
       # The seconds between two checks for orphaned transactions.
       INTERVAL = 0.5
 
       @mutex = Mutex.new
-      @keepers = {}
+      @watched = {}
 
       class << self
-        # Watches and returns the keeper that the block makes. In a handler of Signal.trap, the mutex raises ThreadError
-        # before the block runs, so no keeper is left unwatched.
+        # Watches and returns the {TransactionLeases} that the block makes. In a handler of Signal.trap, the mutex
+        # raises ThreadError before the block runs, so none are left unwatched.
         def watch
           @mutex.synchronize do
             # A forked process lacks the thread, and the parent's transactions are not its own.
             start_thread unless @thread&.alive?
-            yield.tap { |keeper| @keepers[keeper] = true }
+            yield.tap { |leases| @watched[leases] = true }
           end
         end
 
-        def forget(keeper) = @mutex.synchronize { @keepers.delete(keeper) }
+        def forget(leases) = @mutex.synchronize { @watched.delete(leases) }
 
         private
 
         def start_thread
-          @keepers.clear
+          @watched.clear
           # Allow interrupts. A new thread inherits its creator's interrupt mask, which would keep it from ending when
           # the process exits.
           @thread = Thread.new { Thread.handle_interrupt(Object => :immediate) { serve } }
@@ -40,8 +40,8 @@ module Fencelock
         def serve
           loop do
             sleep INTERVAL
-            keepers = @mutex.synchronize { @keepers.empty? ? @thread = nil : @keepers.keys } or break
-            keepers.select(&:orphaned?).each(&:finish)
+            all = @mutex.synchronize { @watched.empty? ? @thread = nil : @watched.keys } or break
+            all.select(&:orphaned?).each(&:finish)
           end
         end
       end

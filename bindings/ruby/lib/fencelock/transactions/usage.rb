@@ -22,13 +22,13 @@ module Fencelock
         def begun_since?(time) = (Thread.current.thread_variable_get(:fencelock_begun_at) || 0) >= time
       end
 
-      # The {Keeper} of the open transaction, if the block of one of its locks has failed.
-      attr_writer :failed_keeper
+      # The {TransactionLeases} of the open transaction, if the block of one of its locks has failed.
+      attr_writer :failed_leases
 
       def initialize(connection)
         @connection = connection
         @used_at = @record_at = @callback_at = 0
-        @failed_keeper = @protected_transaction = @read_only_transaction = nil
+        @failed_leases = @protected_transaction = @read_only_transaction = nil
       end
 
       # Whether the connection may have been used since this time. Its statements can't be seen before the hooks are
@@ -49,7 +49,7 @@ module Fencelock
       def running(sql, &)
         note_read_only if sql.is_a?(String) && sql.start_with?("SET", "set") && READ_ONLY.match?(sql.b)
         note_use
-        @failed_keeper ? @failed_keeper.busy(&) : yield
+        @failed_leases ? @failed_leases.busy(&) : yield
       end
 
       def note_record = @record_at = note_use

@@ -8,22 +8,23 @@ module Fencelock
     # Without the outer transaction, they would have run before its release. A second transaction of the C library
     # keeps such a lease until the last covered callback has run.
     # @api private
-    class Keeper
-      # Returns the keeper of a transaction; nil if it has none.
-      def self.of(transaction) = transaction.instance_variable_get(:@fencelock_keeper)
+    class TransactionLeases
+      # Returns the leases of a transaction; nil if it has none.
+      def self.of(transaction) = transaction.instance_variable_get(:@fencelock_leases)
 
-      # The keepers of this fiber's committed transactions that still hold leases for callbacks.
+      # The leases that this fiber's committed transactions still hold for callbacks.
       def self.in_callbacks = (Thread.current[:fencelock_in_callbacks] ||= []).tap { |all| all.reject!(&:ended?) }
 
+      # Returns the leases of a transaction, and makes them if it has none.
       def self.start(transaction)
-        Thread.handle_interrupt(UNINTERRUPTED) do
-          keeper = Orphans.watch { new(transaction.connection) }
-          transaction.instance_variable_set(:@fencelock_keeper, keeper)
+        of(transaction) || Thread.handle_interrupt(UNINTERRUPTED) do
+          leases = Orphans.watch { new(transaction.connection) }
+          transaction.instance_variable_set(:@fencelock_leases, leases)
         end
       end
 
       # The kept leases by their handles.
-      attr_reader :leases
+      attr_reader :by_handle
       # For the lease of each finished `once` or `every` job, the states of the transactions and savepoints that have to
       # commit before the job is marked as done.
       attr_reader :jobs
@@ -38,7 +39,7 @@ module Fencelock
         @number = FencelockCalls.begin_transaction
         @number_for_callbacks = nil
         @running_statements = 0
-        @leases = {}
+        @by_handle = {}
         @jobs = {}
         @postponed = []
       end
@@ -48,9 +49,11 @@ module Fencelock
 
       def ended? = numbers.empty?
 
+      def include?(lease) = @by_handle.key?(Native.signed(lease.handle))
+
       # Prepares to keep a lease. Returns the numbers of the transactions that have to keep it.
       def offer(handle, lease)
-        @leases[handle] = lease
+        @by_handle[handle] = lease
         has_callback = @usage.callback_since?(lease.taken_at)
         is_covering = (has_callback || @usage.record_since?(lease.taken_at)) && Usage.begun_since?(lease.taken_at)
         return [*@number] unless is_covering && @number
@@ -63,7 +66,7 @@ module Fencelock
       # Reports that a lock's block has raised. The C library then needs to know when the transaction is idle.
       def note_failure
         FencelockCalls.note_failed_block(numbers)
-        @usage.failed_keeper = self
+        @usage.failed_leases = self
       end
 
       # Runs a statement after {#note_failure}. Statements nest if one has to create a savepoint first.
@@ -79,8 +82,8 @@ module Fencelock
 
       def job_done?(lease) = @jobs[lease]&.all? { |state| state.committed? || !state.finalized? }
 
-      # Keeps the finished jobs from being marked as done, by adding a rolled-back state to each. The keepers of other
-      # databases share the arrays of states, so they don't mark the jobs either.
+      # Keeps the finished jobs from being marked as done, by adding a rolled-back state to each. The transactions of
+      # other databases share the arrays of states, so they don't mark the jobs either.
       def undo_jobs
         @jobs.each_value { |states| states << ::ActiveRecord::ConnectionAdapters::TransactionState.new(:rolledback) }
       end
@@ -89,7 +92,7 @@ module Fencelock
       def check
         return Fencelock.call_uniffi { FencelockCalls.check_transaction(@number) } if @number
 
-        name = @leases.each_value.first&.name or return
+        name = @by_handle.each_value.first&.name or return
         raise Fencelock.error(LockLostError, "lock #{name.inspect} was released before the commit, as its " \
                                              "transaction had lost its connection; repeat the transaction", name)
       end
@@ -109,7 +112,7 @@ module Fencelock
       def finish_commit
         return finish unless @number_for_callbacks
 
-        Keeper.in_callbacks << self
+        TransactionLeases.in_callbacks << self
         end_transaction
       end
 
@@ -151,8 +154,8 @@ module Fencelock
         set = nil
         Thread.handle_interrupt(UNINTERRUPTED) do
           number = yield or next
-          @usage.failed_keeper = nil
-          free = FencelockCalls.end_transaction(number).map { |handle| @leases.fetch(handle) }
+          @usage.failed_leases = nil
+          free = FencelockCalls.end_transaction(number).map { |handle| @by_handle.fetch(handle) }
           set = LeaseSet.new(free) if free.any?
           Orphans.forget(self) if ended?
         end
