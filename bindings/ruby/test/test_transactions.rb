@@ -18,6 +18,12 @@ class Entry < ActiveRecord::Base
   %i[after_create before_commit after_commit after_rollback].each { |event| send(event) { hooks[event]&.call } }
 end
 
+# A model that takes part in its transaction's end, but has no `after_commit` callback.
+class Draft < ActiveRecord::Base
+  self.table_name = "rows"
+  after_rollback { nil }
+end
+
 # Locks in transactions: what only Active Record has. test_transaction_programs.rb covers the rule itself.
 class TestTransactions < Minitest::Test
   include Databases
@@ -41,6 +47,8 @@ class TestTransactions < Minitest::Test
   def write(name = "a", **options) = @client.lock(name, **options).synchronize { Row.create!(test: @id) }
 
   def read(model = Row) = model.connection_pool.with_connection { |own| own.select_value("SELECT 1") }
+
+  def kept_after?(name = "a", &) = @client.lock(name).synchronize(&).then { taken?(name) }
 
   def rows = elsewhere { Row.where(test: @id).count }
 
@@ -118,6 +126,34 @@ class TestTransactions < Minitest::Test
     assert(Row.transaction { ActiveRecord::Base.while_preventing_writes { look.call } }, "it may write afterwards")
   end
 
+  def test_a_read_only_transaction_keeps_a_lock_for_its_callbacks
+    Draft.create!
+    seen = []
+    work = lambda do
+      refute(kept_after?("b") { Row.transaction { read } })
+      assert(kept_after?("c") { Draft.first.save! })
+      @client.lock("a").synchronize { Row.transaction { after_commit { seen << taken? } } }
+      after_commit { seen << taken? }
+    end
+    ActiveRecord::Base.while_preventing_writes { Row.transaction { work.call } }
+    Row.transaction { connection.execute("SET TRANSACTION READ ONLY").then { work.call } }
+    assert_equal [true, false] * 2, seen
+  end
+
+  # Gems such as after_commit_everywhere register their blocks in this way, and call them at once outside a transaction.
+  def test_a_lock_covers_a_callback_that_is_added_as_a_record
+    Row.transaction { @client.lock("a").synchronize { after_commit { @was_taken = taken? } } }
+    assert_equal [true, false], [@was_taken, taken?]
+  end
+
+  def test_earlier_callbacks_find_a_lock_free_that_has_no_callback_to_cover
+    Row.transaction do
+      after_commit { @was_taken = taken? }
+      assert(kept_after? { Draft.create! })
+    end
+    assert_same false, @was_taken
+  end
+
   def test_a_lock_covers_the_callbacks_of_a_transaction_inside_its_block
     seen = []
     look = -> { seen << [taken?, taken?("b")] }
@@ -129,7 +165,7 @@ class TestTransactions < Minitest::Test
         fences << lease.fence
         Row.transaction(requires_new: true) { Entry.create!(hooks: {after_commit: look}) }
       end
-      @client.lock("b").synchronize { read && after_commit { nil } }
+      @client.lock("b").synchronize { read }
       Entry.create!(hooks: {after_commit: look})
       @client.close
     end
@@ -148,6 +184,27 @@ class TestTransactions < Minitest::Test
   end
 
   if ActiveRecord.respond_to?(:after_all_transactions_commit)
+    def test_a_lock_covers_the_blocks_that_would_run_at_once_without_a_transaction
+      ways = [ActiveRecord.method(:after_all_transactions_commit),
+              ->(&block) { Row.current_transaction.after_commit(&block) },
+              ->(&block) { connection.current_transaction.after_commit(&block) }]
+      seen = []
+      ways.each do |way|
+        Row.transaction do
+          @client.lock("a").synchronize { way.call { seen << taken? } }
+          way.call { seen << taken? }
+        end
+      end
+      assert_equal [true, false] * 3, seen
+    end
+
+    def test_a_block_for_the_transaction_around_a_lock_finds_it_free
+      Row.transaction do |outer|
+        @client.lock("a").synchronize { read && outer.after_commit { @was_taken = taken? } }
+      end
+      assert_same false, @was_taken
+    end
+
     def test_a_lock_covers_a_block_that_waits_for_another_database
       seen = []
       look = -> { ActiveRecord.after_all_transactions_commit { seen << taken? } }

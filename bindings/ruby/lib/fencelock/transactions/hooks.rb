@@ -22,7 +22,11 @@ module Fencelock
           adapters::AbstractAdapter.prepend(Connection)
           adapters::TransactionManager.prepend(Manager)
           adapters::Transaction.prepend(Records)
-          adapters::Transaction.prepend(Callbacks) if adapters::Transaction.method_defined?(:after_commit)
+          if adapters::Transaction.method_defined?(:after_commit)
+            adapters::Transaction.prepend(Callbacks)
+            ::ActiveRecord::Transaction.prepend(PublicTransaction)
+            ::ActiveRecord::Base.singleton_class.prepend(Model)
+          end
           # Savepoints need the hooks, too: inside a test's transaction, the program's outermost one is a savepoint.
           [adapters::RealTransaction, adapters::SavepointTransaction].each { |kind| kind.prepend(Transaction) }
           @installed_at = Usage.now
@@ -32,16 +36,27 @@ module Fencelock
       # Notes the records that have callbacks, or a write that waits for the commit.
       module Records
         def add_record(record, is_finalized = true) # rubocop:disable Style/OptionalBooleanParameter
-          Usage.of(connection).note_record if is_finalized
+          Usage.of(connection).note_record(record) if is_finalized
           super
         end
       end
 
       # Notes the blocks that wait for the end of a transaction, since Rails 7.2.
       module Callbacks
-        def before_commit(...) = super.tap { Usage.of(connection).note_callback }
+        def before_commit(...) = super.tap { Usage.of(connection).note_hook }
 
         def after_commit(...) = super.tap { Usage.of(connection).note_callback }
+      end
+
+      # Extends the object that `transaction` yields, since Rails 7.2. A block for a transaction that the program has
+      # opened around the lock is meant to run after the lock's block, so the lock does not cover it.
+      module PublicTransaction
+        def after_commit(...) = open? ? Usage.without_begin { super } : super
+      end
+
+      # Extends the models' class, since Rails 7.2. Outside a transaction, this object runs its callbacks at once.
+      module Model
+        def current_transaction = super.tap { Usage.note_begin }
       end
 
       # Extends the stack of a connection's transactions.

@@ -4,9 +4,9 @@ module Fencelock
   class Transactions
     # Holds the leases of one transaction of Active Record, from the first release inside it until its end.
     #
-    # A lock *covers* the `after_commit` callbacks that were registered under it, if a transaction has begun under it.
-    # Without the outer transaction, they would have run before its release. A second transaction of the C library
-    # keeps such a lease until the last covered callback has run.
+    # A lock *covers* the `after_commit` callbacks that were registered under it, if they would have run before its
+    # release without the outer transaction. A second transaction of the C library keeps such a lease until the last
+    # covered callback has run. Earlier callbacks find the lock held, too: the program may rely on their order.
     # @api private
     class TransactionLeases
       # Returns the leases of a transaction; nil if it has none.
@@ -55,11 +55,11 @@ module Fencelock
       def offer(handle, lease)
         @by_handle[handle] = lease
         has_callback = @usage.callback_since?(lease.taken_at)
-        is_covering = (has_callback || @usage.record_since?(lease.taken_at)) && Usage.begun_since?(lease.taken_at)
+        is_covering = (has_callback || @usage.record_since?(lease.taken_at)) && Usage.begun_at >= lease.taken_at
         return [*@number] unless is_covering && @number
 
         @covers_callback ||= has_callback
-        mark_last_covered
+        Usage.without_begin { mark_last_covered }
         [@number, @number_for_callbacks ||= FencelockCalls.begin_transaction]
       end
 

@@ -16,10 +16,14 @@ module Fencelock
             connection.instance_variable_set(:@fencelock_usage, new(connection))
         end
 
-        # Notes that this thread begins a transaction, or joins an open one as `transaction` and `save` do.
-        def note_begin = Thread.current.thread_variable_set(:fencelock_begun_at, now)
+        # When this thread has last begun a transaction, or joined an open one. `transaction` and `save` join one, and
+        # so does a callback that would run at once if there were none.
+        def begun_at = Thread.current.thread_variable_get(:fencelock_begun_at) || 0
 
-        def begun_since?(time) = (Thread.current.thread_variable_get(:fencelock_begun_at) || 0) >= time
+        def note_begin(time = now) = Thread.current.thread_variable_set(:fencelock_begun_at, time)
+
+        # Runs the block, which adds a callback that does not count as joining a transaction.
+        def without_begin = begun_at.then { |time| yield.tap { note_begin(time) } }
       end
 
       # The {TransactionLeases} of the open transaction, if the block of one of its locks has failed.
@@ -39,10 +43,10 @@ module Fencelock
         (Hooks.installed_at >= time || !@connection.transaction_manager.lazy_transactions_enabled?) && !read_only?
       end
 
-      # Whether a record with callbacks has joined the transaction since this time.
+      # Whether a record with `after_commit` callbacks has joined the transaction since this time.
       def record_since?(time) = @record_at >= time
 
-      # Whether a block was given to the transaction's `after_commit`, or to its like, since this time.
+      # Whether a block was given to the transaction's `after_commit` since this time.
       def callback_since?(time) = @callback_at >= time
 
       # Runs the block, which sends a statement.
@@ -52,18 +56,24 @@ module Fencelock
         @failed_leases ? @failed_leases.busy(&) : yield
       end
 
-      def note_record = @record_at = note_use
+      # Notes a callback of any kind. It counts as use even in a read-only transaction, as it may write elsewhere.
+      def note_hook = @used_at = Usage.now
 
-      def note_callback = @callback_at = note_use
+      # A record that is no model, as that of after_commit_everywhere, has joined for the sake of its `committed!`.
+      def note_record(record)
+        @record_at = Usage.note_begin unless record.respond_to?(:_commit_callbacks) && record._commit_callbacks.empty?
+        note_hook
+      end
+
+      def note_callback = @used_at = @callback_at = Usage.note_begin
+
+      def note_use = (@used_at = Usage.now unless read_only?)
 
       def note_transaction(transaction)
         @protected_transaction = transaction if @connection.preventing_writes? && outermost?(transaction)
       end
 
       private
-
-      # Returns the time of the last use that counts.
-      def note_use = read_only? ? @used_at : @used_at = Usage.now
 
       # A savepoint's end also ends its READ ONLY, so only the outermost transaction counts.
       def note_read_only
