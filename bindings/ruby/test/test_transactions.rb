@@ -126,6 +126,35 @@ class TestTransactions < Minitest::Test
     assert(Row.transaction { ActiveRecord::Base.while_preventing_writes { look.call } }, "it may write afterwards")
   end
 
+  def test_the_last_access_mode_of_a_transaction_counts
+    only = "SET TRANSACTION READ ONLY"
+    expected = {
+      ["SET LOCAL transaction_read_only = on"] => false,
+      ["/* tag */ set transaction_read_only to 'true'"] => false,
+      ["SET TRANSACTION READ WRITE", only, "SHOW transaction_read_only"] => false,
+      [only, "SET TRANSACTION READ WRITE"] => true,
+      [only, "SET transaction_read_only = off"] => true,
+      ["#{only}; SET TRANSACTION READ WRITE"] => true,
+      ["SAVEPOINT own", only, "ROLLBACK TO own"] => true,
+      ["SET LOCAL default_transaction_read_only = on"] => true,
+      ["SELECT '#{only}'"] => true
+    }
+    found = expected.keys.to_h do |statements|
+      [statements, Row.transaction { statements.each { connection.execute(_1) } && kept_after? { read } }]
+    end
+    assert_equal expected, found
+  end
+
+  def test_a_write_shows_that_a_transaction_is_not_read_only
+    Row.transaction do
+      connection.execute("SET TRANSACTION READ ONLY")
+      connection.raw_connection.exec("SET TRANSACTION READ WRITE")
+      assert(kept_after? { Row.create!(test: @id) })
+    end
+  ensure
+    connection.throw_away!
+  end
+
   def test_a_read_only_transaction_keeps_a_lock_for_its_callbacks
     Draft.create!
     seen = []

@@ -6,7 +6,11 @@ module Fencelock
     # it has worked. All times are those of {.now}.
     # @api private
     class Usage
-      READ_ONLY = /\ASET\s+TRANSACTION\b[\w\s,]*\bREAD\s+ONLY\b/i
+      # A statement of PostgreSQL that makes the open transaction read-only, after any comments.
+      READ_ONLY = %r{\A(?>\s|/\*.*?\*/)*SET\s+(?:LOCAL\s+|SESSION\s+)?TRANSACTION
+                     (?:\b[\w\s,]*\bREAD\s+ONLY|_READ_ONLY\s*(?:=|TO)\s*'?(?:on|true|yes|1))\b}imx
+      # SQL that may undo {READ_ONLY}, as the end of the program's own savepoint does.
+      READ_WRITE = /READ\s+WRITE|transaction_read_only\W*(?:=|TO\b)|\b(?:ROLLBACK|RELEASE)\b(?!.*active_record_)/i
 
       class << self
         def now = Process.clock_gettime(Process::CLOCK_MONOTONIC, :nanosecond)
@@ -51,7 +55,7 @@ module Fencelock
 
       # Runs the block, which sends a statement.
       def running(sql, &)
-        note_read_only if sql.is_a?(String) && sql.start_with?("SET", "set") && READ_ONLY.match?(sql.b)
+        note_access_mode(sql.b) if sql.is_a?(String)
         note_use
         @failed_leases ? @failed_leases.busy(&) : yield
       end
@@ -75,10 +79,15 @@ module Fencelock
 
       private
 
-      # A savepoint's end also ends its READ ONLY, so only the outermost transaction counts.
-      def note_read_only
-        transaction = @connection.current_transaction
-        @read_only_transaction = transaction if outermost?(transaction)
+      # In doubt, a transaction counts as writable. A savepoint's end also ends its READ ONLY, so only the outermost
+      # transaction counts. In MySQL, such statements apply only to later transactions.
+      def note_access_mode(sql)
+        if (found = READ_ONLY.match(sql)) && !READ_WRITE.match?(found.post_match)
+          current = @connection.current_transaction
+          @read_only_transaction = current if outermost?(current) && @connection.adapter_name.match?(/postg/i)
+        elsif open?(@read_only_transaction) && (READ_WRITE.match?(sql) || @connection.write_query?(sql))
+          @read_only_transaction = nil
+        end
       end
 
       # A `while_preventing_writes` inside a transaction doesn't count, as the transaction may write after it.
