@@ -102,11 +102,42 @@ class TestTransactions < Minitest::Test
     end
   end
 
-  def test_a_raw_connection_counts_as_used
+  def test_a_raw_connection_counts_only_under_the_locks_where_it_is_used
+    raw = connection.raw_connection
+    2.times do
+      Row.transaction do
+        read
+        refute(kept_after? { nil })
+        assert(kept_after? { raw.exec("SELECT 1") { |result| assert_equal 1, result.ntuples } })
+      end
+      Row.connection_pool.release_connection
+    end
+  ensure
+    connection.throw_away!
+  end
+
+  def test_a_job_without_a_database_is_done_at_once_beside_a_raw_connection
+    connection.raw_connection
+    roll_back { assert @client.once("j", "1") { nil } }
+    refute @client.once("j", "1") { nil }
+  ensure
+    connection.throw_away!
+  end
+
+  def test_the_raw_connection_of_another_driver_always_counts_as_used
+    usage = Fencelock.const_get(:Transactions)::Usage
+    usage.of(connection).watch(Object.new)
+    assert(Row.transaction { kept_after? { nil } })
+  ensure
+    connection.throw_away!
+  end
+
+  def test_reading_the_schema_is_no_use
+    model = Class.new(ActiveRecord::Base) { self.table_name = "rows" }
+    connection.schema_cache.clear!
     Row.transaction do
-      raw = connection.raw_connection
-      @client.lock("a").synchronize { raw.exec("SELECT 1") }
-      assert_predicate self, :taken?
+      refute(kept_after? { model.new })
+      assert(kept_after? { connection.execute("CREATE TABLE t#{@id} (n int)", "SCHEMA") })
     end
   end
 

@@ -16,6 +16,14 @@ module Fencelock
         # Installs the hooks, which also apply to transactions that are open. Returns nil without Active Record.
         def install = @installed_at || (prepend_all(::ActiveRecord::ConnectionAdapters) if Databases.loaded?)
 
+        # Returns a module for a `raw_connection` of the pg gem, which reports each call as a use.
+        def pg_connection
+          @pg_connection ||= ::PG::Connection.public_instance_methods(false).each_with_object(Module.new) do |name, all|
+            all.define_method(name) { |*rest, &block| @fencelock_usage.note_use.then { super(*rest, &block) } }
+            all.send(:ruby2_keywords, name)
+          end
+        end
+
         private
 
         def prepend_all(adapters)
@@ -129,6 +137,8 @@ module Fencelock
           super
         end
 
+        def raw_connection = super.tap { |driver| Usage.of(self).watch(driver) }
+
         # Releases the locks of a transaction that a disconnect, a reconnect or a reset drops without any callback.
         def reset_transaction(...)
           manager = transaction_manager
@@ -142,7 +152,7 @@ module Fencelock
 
         # Every statement passes through this method. Its notification can't serve, as programs unsubscribe all
         # listeners of it to silence the log.
-        def log(sql, *, **) = Usage.of(self).running(sql) { super }
+        def log(sql, name = "SQL", *, **) = Usage.of(self).running(sql, name) { super }
       end
     end
   end

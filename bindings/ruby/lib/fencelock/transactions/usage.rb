@@ -12,6 +12,9 @@ module Fencelock
       # SQL that may undo {READ_ONLY}, as the end of the program's own savepoint does.
       READ_WRITE = /READ\s+WRITE|transaction_read_only\W*(?:=|TO\b)|\b(?:ROLLBACK|RELEASE)\b(?!.*active_record_)/i
 
+      # The names of the statements by which Active Record reads the schema, and begins a transaction just before that.
+      INTERNAL_NAMES = %w[SCHEMA TRANSACTION].freeze
+
       class << self
         def now = Process.clock_gettime(Process::CLOCK_MONOTONIC, :nanosecond)
 
@@ -36,15 +39,21 @@ module Fencelock
       def initialize(connection)
         @connection = connection
         @used_at = @record_at = @callback_at = 0
-        @failed_leases = @protected_transaction = @read_only_transaction = nil
+        @failed_leases = @protected_transaction = @read_only_transaction = @is_driver_watched = nil
       end
 
       # Whether the connection may have been used since this time. Its statements can't be seen before the hooks are
-      # installed, or once the program has its `raw_connection`, which turns lazy transactions off.
-      def used_since?(time)
-        return true if @used_at >= time
+      # installed.
+      def used_since?(time) = @used_at >= time || ((Hooks.installed_at >= time || unseen_driver?) && !read_only?)
 
-        (Hooks.installed_at >= time || !@connection.transaction_manager.lazy_transactions_enabled?) && !read_only?
+      # Notes that the program has the driver's own connection, whose statements bypass Active Record. Only those of the
+      # pg gem can be watched, as other drivers also send them through objects for prepared statements.
+      def watch(driver)
+        @is_driver_watched = defined?(::PG::Connection) ? driver.is_a?(::PG::Connection) : false
+        return if !@is_driver_watched || driver.instance_variable_defined?(:@fencelock_usage)
+
+        driver.instance_variable_set(:@fencelock_usage, self)
+        driver.extend(Hooks.pg_connection)
       end
 
       # Whether a record with `after_commit` callbacks has joined the transaction since this time.
@@ -54,9 +63,9 @@ module Fencelock
       def callback_since?(time) = @callback_at >= time
 
       # Runs the block, which sends a statement.
-      def running(sql, &)
+      def running(sql, name, &)
         note_access_mode(sql.b) if sql.is_a?(String)
-        note_use
+        note_use unless INTERNAL_NAMES.include?(name) && !@connection.write_query?(sql)
         @failed_leases ? @failed_leases.busy(&) : yield
       end
 
@@ -78,6 +87,12 @@ module Fencelock
       end
 
       private
+
+      # Whether the program has a `raw_connection` that is not watched. One from before the hooks shows only in that it
+      # has turned lazy transactions off.
+      def unseen_driver?
+        !(@is_driver_watched.nil? ? @connection.transaction_manager.lazy_transactions_enabled? : @is_driver_watched)
+      end
 
       # In doubt, a transaction counts as writable. A savepoint's end also ends its READ ONLY, so only the outermost
       # transaction counts. In MySQL, such statements apply only to later transactions.
