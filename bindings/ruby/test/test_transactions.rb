@@ -469,6 +469,16 @@ class TestTransactions < Minitest::Test
     refute_predicate self, :taken?
   end
 
+  # The transaction may go on with other work for long, or wait for that worker's lock.
+  def test_a_transaction_does_not_keep_a_lease_that_it_has_handed_to_a_worker
+    Row.transaction do
+      lease = @client.lock("a").acquire
+      Row.create!(test: @id)
+      on_other_thread { lease.release }
+      assert(elsewhere { @client.lock("a").try_acquire&.tap(&:release) })
+    end
+  end
+
   def test_the_end_of_a_block_leaves_a_later_acquire_alone
     later = []
     Row.transaction do
