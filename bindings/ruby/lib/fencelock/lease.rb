@@ -182,8 +182,8 @@ module Fencelock
       end
     end
 
-    # Releases the lock. The first waiter gets it at once. A transaction of Active Record that was used under the lock
-    # keeps the lease until it ends, unless the lock has `until_commit` off.
+    # Releases the lock. The first waiter gets it at once. If the caller's transaction of Active Record was used under
+    # the lock, it keeps the lease until it ends, unless the lock has `until_commit` off.
     #
     # Raises {LockLostError} if the lease was lost before, and {NotHeldError} if it was released before. Raises
     # {UnavailableError} if the server did not confirm the release, which is retried in the background.

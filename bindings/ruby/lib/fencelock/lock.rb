@@ -106,7 +106,7 @@ module Fencelock
     # the timeout, once.
     #
     # Inside a transaction of Active Record, nil is a timeout of 20 s. If the block uses the transaction, the lock stays
-    # held until its end, and for the `after_commit` callbacks of the records that the block has saved. The same
+    # held until its end, and for the `after_commit` callbacks that would have run inside the block without it. The same
     # transaction gets the same lease again at once, or a {WouldDeadlockError} if that lease can't serve the request.
     # Its commit raises {LockLostError} if the lease has ended. Every acquire clears the query cache.
     #
