@@ -60,6 +60,9 @@ def test_a_selected_database_is_refused(
             sender = theirs
             if how == "sibling":
                 sender = type(theirs)(connection_pool=theirs.connection_pool)
+                earlier = drop_in_of(library)(sender, "b", TIMEOUT)
+                assert await done(earlier.acquire())
+                await done(earlier.release())
             elif how == "override":
                 theirs.execute_command = functools.partial(theirs.execute_command)
             lock = drop_in_of(library)(theirs, "a", TIMEOUT)

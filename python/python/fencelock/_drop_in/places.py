@@ -8,9 +8,7 @@ A selected database belongs to one connection, which a fork, a timeout or the po
 any time. So after a `SELECT`, a client is checked at each acquire.
 """
 
-import functools
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Any
 from weakref import WeakKeyDictionary, ref
 
@@ -123,47 +121,25 @@ The inner key is the class of fencelock's client and the class of the Redis clie
 
 
 class _SelectCallback:
-    """Notices a `SELECT`, which changes no setting, by wrapping the callback for its reply."""
+    """Notices a `SELECT`, which changes no setting, as a client's callback for that reply.
+
+    Only the clients that are given to a drop-in get it. The library's classes stay as they are.
+    """
 
     __slots__ = ("_original", "_places")
 
     def __init__(self, original: Callable[..., object] | None, places: _Places) -> None:
-        self._original: Callable[..., object] | None = original
-        if isinstance(original, _SelectCallback):
-            self._original = original._original
+        self._original: Any = original._original if type(original) is _SelectCallback else original
         self._places = places
 
     def __call__(self, reply: object, **options: object) -> object:
-        _note_selection(self._places)
+        for place in list(self._places.values()):
+            place.is_in_doubt = True
         return reply if self._original is None else self._original(reply, **options)
 
     def __deepcopy__(self, memo: object) -> _SelectCallback:
         """Returns this object: `deepcopy` doesn't copy a plain callback function either."""
         return self
-
-
-def _note_selection(places: _Places) -> None:
-    for place in list(places.values()):
-        place.is_in_doubt = True
-
-
-@functools.cache
-def _watch_select(home: Any) -> None:  # noqa: ANN401
-    """Wraps `select` in the library's class `home`, so that a call sets `Place.is_in_doubt`.
-
-    This wraps the class's method, as a pool doesn't know the clients that share it.
-    """
-    original = home.select
-
-    @functools.wraps(original)
-    def select(self: object, *args: object, **options: object) -> object:
-        for owner in (self, getattr(self, "connection_pool", self)):
-            # An object of a subclass may be unhashable.
-            with suppress(TypeError):
-                _note_selection(_places.get(owner, {}))
-        return original(self, *args, **options)
-
-    home.select = select
 
 
 def known_of_pool[ClientT: ClientBase](
@@ -204,19 +180,13 @@ def find[ClientT: ClientBase](client_class: type[ClientT], theirs: Any) -> Place
     # read the settings from the client's pool.
     source, fields = getattr(theirs, "connection_pool", theirs), getattr(theirs, "__dict__", {})
     owner = source if fields.get("connection") is None else theirs
-    try:
-        places = _places[owner]
-    except KeyError:
-        places = _places.setdefault(owner, {})
+    places = _places.get(owner) or _places.setdefault(owner, {})
     kinds = client_class, type(theirs)
     if kinds in places:
         place = places[kinds]
         place.follow_settings(source)
     else:
         place = places.setdefault(kinds, Place(client_class, source, type(theirs)))
-        for kind in type(theirs).__mro__:
-            if "select" in vars(kind) and kind.__module__.endswith(".commands.core"):
-                _watch_select(kind)
     if fields.get("response_callbacks") is not place.watched_callbacks:
         _watch_replies(theirs, place, places)
     return place

@@ -1,0 +1,76 @@
+"""Which programs get the hooks of the frameworks, and what those find when they attach."""
+
+from collections.abc import Callable
+
+import pytest
+
+from conftest import Program
+
+pytestmark = [pytest.mark.ci, pytest.mark.unix("Celery does not support Windows")]
+
+USE_DROP_INS = """
+import asyncio, concurrent.futures.thread, os, sys, tempfile
+import anyio.to_thread, celery, django, filelock, redis.asyncio, sqlalchemy.orm, valkey.asyncio
+from django.conf import settings
+from django.core import signals
+from django.core.cache import caches
+
+url = os.environ["FENCELOCK_URL"]
+backends = {
+    "fencelock.django.cache.RedisCache": {},
+    "django_redis.cache.RedisCache": {"CLIENT_CLASS": "fencelock.django.redis.DefaultClient"},
+    "django_valkey.cache.ValkeyCache": {"CLIENT_CLASS": "fencelock.django.valkey.DefaultClient"},
+}
+settings.configure(
+    CACHES={one: {"BACKEND": one, "LOCATION": url, "OPTIONS": backends[one]} for one in backends}
+)
+import django_redis.client, django_valkey.client, django.db.backends.base.base
+app = celery.Celery(broker="memory://", fixups=[])
+
+def job():
+    pass
+
+app.task(name="plain")(job).apply()
+libraries = "anyio asyncio celery concurrent django filelock redis sqlalchemy threading valkey"
+modules = [one for name, one in sys.modules.items() if name.startswith(tuple(libraries.split()))]
+values = [one for module in modules for one in vars(module).values()]
+homes = {*modules, *(one for one in values if issubclass(type(one), type))}
+
+def find_functions():
+    found = {(home, name): one for home in homes for name, one in vars(home).items()}
+    return {key: one for key, one in found.items() if type(one) in (type(lambda: 0), property)}
+
+def find_listeners():
+    own = (one for one in vars(celery.signals).values() if getattr(one, "receivers", None))
+    return [[*one.receivers] for one in (signals.request_started, *own)], [*sys.meta_path]
+
+functions, listeners = find_functions(), find_listeners()
+import fencelock.filelock, fencelock.redis.asyncio, fencelock.valkey.asyncio
+from fencelock.celery._queued import QueuedTask
+
+async def main(path):
+    for library, drop_in in ((redis, fencelock.redis), (valkey, fencelock.valkey)):
+        with library.from_url(url) as theirs, drop_in.Lock(theirs, "a", 600):
+            pass
+        async with library.asyncio.from_url(url) as theirs, drop_in.asyncio.Lock(theirs, "a", 600):
+            pass
+    with fencelock.filelock.FileLock(path):
+        pass
+    async with fencelock.filelock.AsyncFileLock(path):
+        pass
+
+with tempfile.TemporaryDirectory() as folder:
+    asyncio.run(main(f"{folder}/a.lock"))
+for cache in caches.all():
+    with cache.lock("a", timeout=600):
+        pass
+app.task(base=QueuedTask, name="queued")(job).apply(throw=True)
+now = find_functions()
+changed = [key for key in functions if now.get(key) is not functions[key]]
+print(changed, find_listeners() == listeners)
+"""
+
+
+@pytest.mark.server
+def test_the_drop_ins_change_no_library(program: Callable[[str], Program]) -> None:
+    assert program(USE_DROP_INS).end() == (0, "[] True\n")
