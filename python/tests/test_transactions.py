@@ -19,7 +19,7 @@ import redis
 import sqlalchemy
 from asgiref.sync import SyncToAsync, async_to_sync, sync_to_async
 from django.core.handlers.base import BaseHandler
-from django.db import IntegrityError, connection, connections, transaction
+from django.db import IntegrityError, connection, connections, models, transaction
 from django.http import HttpResponse
 from django.test import RequestFactory, TestCase
 from django.utils.decorators import method_decorator
@@ -415,6 +415,8 @@ def test_djangos_own_use_of_the_driver_keeps_no_lock(
 
     roll_back()
     connection.close_if_unusable_or_obsolete()
+    connection.ensure_connection()
+    assert connection.ops.bulk_batch_size([models.IntegerField()], []) > 0
     with transaction.atomic():
         transaction.on_commit(work)
     work()

@@ -74,3 +74,83 @@ print(changed, find_listeners() == listeners)
 @pytest.mark.server
 def test_the_drop_ins_change_no_library(program: Callable[[str], Program]) -> None:
     assert program(USE_DROP_INS).end() == (0, "[] True\n")
+
+
+BEGIN = {
+    "django": """
+import django
+from django.conf import settings
+from django.db import connection, transaction
+
+database = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
+settings.configure(DATABASES={"default": database})
+django.setup()
+
+@contextlib.contextmanager
+def begin():
+    with transaction.atomic(), connection.cursor() as cursor:
+        cursor.execute("CREATE TABLE log (id)")
+        yield lambda: connection.connection
+    connection.connection.close()
+""",
+    "sqlalchemy": """
+import sqlalchemy.orm
+
+engine = sqlalchemy.create_engine("sqlite://", poolclass=sqlalchemy.NullPool)
+
+@contextlib.contextmanager
+def begin():
+    with sqlalchemy.orm.Session(engine) as session, session.begin():
+        result = session.execute(sqlalchemy.text("CREATE TABLE log (id)"))
+        yield lambda: session.connection().connection
+""",
+}
+"""Each framework's transaction, which has written, and yields a function that gets its driver."""
+
+OLDER_DRIVER = """
+def work(name, take):
+    try:
+        with begin() as get_driver:
+            raw = take(get_driver())
+            has_begun.wait()
+            with fencelock.DistributedLock(name):
+                if raw is not None:
+                    raw.execute("INSERT INTO log VALUES (1)")
+            with fencelock.connect() as client:
+                ends[name] = "kept" if client.inspect(name).holders else "free"
+    except fencelock.WouldDeadlockError as error:
+        ends[name] = "refused" if "cursor" in str(error) else error
+
+ends, has_begun = {}, threading.Barrier(len(TAKES))
+threads = [threading.Thread(target=work, args=one) for one in TAKES.items()]
+for thread in threads:
+    thread.start()
+for thread in threads:
+    thread.join()
+print(*(ends[name] for name in TAKES))
+"""
+
+TAKES = {
+    "nothing": "lambda driver: None",
+    "cursor": "lambda driver: driver.cursor()",
+    "connection": "lambda driver: driver",
+}
+
+
+@pytest.mark.file
+@pytest.mark.parametrize(
+    ("framework", "takes", "ends"),
+    [
+        ("django", "nothing cursor connection", "free kept kept"),
+        ("sqlalchemy", "nothing", "free"),
+        ("sqlalchemy", "cursor", "kept"),
+        ("sqlalchemy", "connection", "kept"),
+        ("sqlalchemy", "nothing cursor connection", "free refused refused"),
+    ],
+)
+def test_a_driver_from_before_the_hooks_frees_no_lock_in_silence(
+    program: Callable[[str], Program], framework: str, takes: str, ends: str
+) -> None:
+    chosen = ", ".join(f"{name!r}: {TAKES[name]}" for name in takes.split())
+    start = f"import contextlib, threading, fencelock\nTAKES = {{{chosen}}}"
+    assert program(start + BEGIN[framework] + OLDER_DRIVER).end() == (0, ends + "\n")

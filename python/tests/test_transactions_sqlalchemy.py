@@ -18,7 +18,7 @@ import anyio.to_thread
 import pytest
 from fastapi import Depends, FastAPI
 from fastapi.concurrency import run_in_threadpool
-from sqlalchemy import Engine, NullPool, create_engine, event, exc, select, text
+from sqlalchemy import Connection, Engine, NullPool, create_engine, event, exc, select, text
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sessionmaker
 
 import fencelock
@@ -120,6 +120,32 @@ def test_a_cursor_from_before_the_transaction_counts_under_each_lock(
             with connection.begin():
                 connection.execute(UPDATE)
                 assert is_kept(client, lambda: cursor and cursor.execute(UPDATE.text)) == has_cursor
+
+
+def test_a_transaction_counts_whose_only_statements_are_a_kept_cursors(
+    client: fencelock.Client, engine: Engine
+) -> None:
+    with engine.connect() as connection:
+        cursor = connection.connection.cursor()
+        with connection.begin():
+            assert is_kept(client, lambda: cursor.execute(UPDATE.text))
+
+
+SETTINGS: dict[str, Callable[[Connection], object]] = {
+    "info": lambda connection: connection.info,
+    "options": lambda connection: connection.execution_options(isolation_level="SERIALIZABLE"),
+    "isolation": Connection.get_isolation_level,
+}
+
+
+@pytest.mark.parametrize("setting", SETTINGS)
+def test_a_connections_settings_expose_no_driver(
+    client: fencelock.Client, engine: Engine, setting: str
+) -> None:
+    with engine.connect() as connection:
+        SETTINGS[setting](connection)
+        connection.execute(UPDATE)
+        assert not is_kept(client)
 
 
 def test_the_driver_of_a_read_only_connection_keeps_no_lock(

@@ -17,19 +17,13 @@ from typing import TYPE_CHECKING, Any, Final
 from fencelock._process import _events
 
 if TYPE_CHECKING:
-    # PyInstaller packs only the modules that an import statement names.
-    from fencelock._frameworks import (  # noqa: F401
-        _anyio,
-        _django,
-        _django_requests,
-        _executors,
-        _sqlalchemy,
-        _sqlalchemy_orm,
-    )
+    # PyInstaller packs only the modules that an import statement names. These name the others.
+    from . import _anyio, _django, _django_requests, _django_sqlite, _sqlalchemy_orm  # noqa: F401
 
 _HOOKS: Final = {
     "_django": {"django.db.backends.base.base"},
     "_django_requests": {"django.core.signals"},
+    "_django_sqlite": {"django.db.backends.sqlite3.features"},
     "_sqlalchemy": {"sqlalchemy"},
     "_sqlalchemy_orm": {"sqlalchemy.orm"},
     "_anyio": {"anyio.to_thread", "sqlalchemy"},

@@ -14,7 +14,7 @@ from __future__ import annotations
 import re
 import threading
 from collections.abc import Iterator
-from contextvars import ContextVar
+from contextvars import Context, ContextVar
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -22,6 +22,8 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorDebugWrapper, CursorWrapper
 from django.db.transaction import Atomic
 
+from fencelock._frameworks import _drivers
+from fencelock._frameworks._drivers import IS_BUSY, IS_EXPOSED, call_unexposed
 from fencelock._frameworks._statements import is_aborted, is_read_only, is_write
 from fencelock._frameworks._wrapping import install
 from fencelock._scopes._commits import before_commit, note_transaction
@@ -40,14 +42,6 @@ _COMMITTED: Final = "_fencelock_committed"
 """The attribute of a connection that has its committed transaction until its hooks run, or None.
 
 A connection lacks the attribute until this module has seen a transaction begin or end.
-"""
-
-_IS_EXPOSED: Final = "_fencelock_is_exposed"
-"""The attribute of a connection that is true once the program has got an object of the driver.
-
-The statements on that can't be seen, and the program may keep it. So until the connection is
-replaced, its transactions count as used under each lock. Django reads the same attributes, so the
-hooks of its methods restore this one.
 """
 
 _RUNS_HOOKS: Final = "run_commit_hooks_on_set_autocommit_on"
@@ -122,7 +116,7 @@ class _DjangoTransaction(_InThread):
 
     def find_keepers(self, key: LockKey, began: float) -> list[Transaction]:
         connection = self._connection
-        if vars(connection).get(_IS_EXPOSED):
+        if vars(connection).get(IS_EXPOSED):
             self.note_use()
         # Without this transaction, an `atomic` block under the lock would have run its hooks there.
         has_hooks = self.last_hook > began and _last_begin.get() > began
@@ -160,23 +154,6 @@ def _open_record(connection: Any) -> _DjangoTransaction:
     return transaction
 
 
-def _call_unexposed(method: Any, connection: Any, *args: Any, **kwargs: Any) -> Any:
-    """Calls a method of Django whose use of the driver is not the program's."""
-    was_exposed = (state := vars(connection)).get(_IS_EXPOSED)
-    try:
-        return method(connection, *args, **kwargs)
-    finally:
-        state[_IS_EXPOSED] = was_exposed and state[_IS_EXPOSED]
-
-
-def _call_cursor_unexposed(method: Any, cursor: Any, *args: Any, **kwargs: Any) -> Any:
-    was_exposed = (state := vars(cursor.db)).get(_IS_EXPOSED)
-    try:
-        return method(cursor, *args, **kwargs)
-    finally:
-        state[_IS_EXPOSED] = was_exposed
-
-
 def _check(connection: Any) -> None:
     try:
         if (transaction := vars(connection).get(_RECORD)) is not None:
@@ -211,7 +188,7 @@ def _commit(method: Any, connection: Any) -> None:
     connection.validate_no_atomic_block()
     _check(connection)
     try:
-        _call_unexposed(method, connection)
+        call_unexposed(method, connection)
     except BaseException:
         _end(connection, has_committed=False)
         raise
@@ -226,7 +203,7 @@ def _rollback(method: Any, connection: Any) -> None:
 def _close(method: Any, connection: Any) -> None:
     connection.validate_thread_sharing()
     try:
-        _call_unexposed(method, connection)
+        call_unexposed(method, connection)
     finally:
         _end(connection, has_committed=False)
 
@@ -248,7 +225,7 @@ def _set_autocommit(
     if has_hooks:
         state[_RUNS_HOOKS] = False
     try:
-        _call_unexposed(method, connection, autocommit, is_atomic)
+        call_unexposed(method, connection, autocommit, is_atomic)
         if has_hooks:
             connection.run_and_clear_commit_hooks()
     finally:
@@ -275,7 +252,7 @@ def _on_commit(method: Any, connection: Any, *args: Any, **kwargs: Any) -> None:
 def _execute(method: Any, cursor: Any, *args: Any, **kwargs: Any) -> Any:
     connection = cursor.db
     if connection.autocommit or connection.closed_in_transaction:
-        return _call_cursor_unexposed(method, cursor, *args, **kwargs)
+        return call_unexposed(method, cursor, *args, **kwargs)
     transaction, sql = _open_record(connection), args[0] if args else None
     _callers.enter(transaction, threading.get_ident())
     transaction.note_use()
@@ -285,21 +262,21 @@ def _execute(method: Any, cursor: Any, *args: Any, **kwargs: Any) -> Any:
             transaction.is_read_only = bool(mode[1])
     transaction.note_statement(sql)
     try:
-        return _call_cursor_unexposed(method, cursor, *args, **kwargs)
+        return call_unexposed(method, cursor, *args, **kwargs)
     finally:
         transaction.note_idle()
 
 
 def _get_driver_connection(connection: Any) -> Any:
-    state = vars(connection)
-    state[_IS_EXPOSED] = state.get("connection") is not None
-    if state.get("in_atomic_block") and _RECORD not in state and not state["closed_in_transaction"]:
-        _open_record(connection)
+    if not (state := vars(connection)).get(IS_BUSY) and state.get("connection") is not None:
+        state[IS_EXPOSED] = True
+        if connection.in_atomic_block and not connection.closed_in_transaction:
+            _open_record(connection)
     return state.get("connection")
 
 
 def _set_driver_connection(connection: Any, driver_connection: object) -> None:
-    vars(connection).update({"connection": driver_connection, _IS_EXPOSED: False})
+    vars(connection).update({"connection": driver_connection, IS_EXPOSED: False})
 
 
 def _get_driver_cursor(cursor: Any) -> Any:
@@ -320,7 +297,7 @@ def _get_from_driver_cursor(method: Any, cursor: Any, name: str) -> Any:
         return method(cursor, name)
     if (transaction := vars(cursor.db).get(_RECORD)) is not None:
         transaction.last_use = next(clock)
-    return _call_cursor_unexposed(method, cursor, name)
+    return call_unexposed(method, cursor, name)
 
 
 def _iterate(_method: Any, cursor: Any) -> Iterator[Any]:
@@ -329,23 +306,38 @@ def _iterate(_method: Any, cursor: Any) -> Iterator[Any]:
         yield from vars(cursor)["cursor"]
 
 
+def _adopt_exposed() -> None:
+    """Finds the connections whose driver the program has got before these hooks."""
+    for connection in _drivers.find_instances(BaseDatabaseWrapper):
+        if (state := vars(connection)).get("connection") is not None:
+            thread = connection._thread_ident
+            if _drivers.is_exposed([state["connection"]], is_idle=thread == threading.get_ident()):
+                state[IS_EXPOSED] = True
+                if connection.in_atomic_block and not connection.closed_in_transaction:
+                    # Another context keeps the caller outside a transaction that is not its own.
+                    transaction = Context().run(_open_record, connection)
+                    transaction.thread = thread
+                    _callers.older.append((thread, transaction.weak))
+
+
 install(
     (BaseDatabaseWrapper, "commit", _commit),
     (BaseDatabaseWrapper, "rollback", _rollback),
     (BaseDatabaseWrapper, "close", _close),
     (BaseDatabaseWrapper, "set_autocommit", _set_autocommit),
     (BaseDatabaseWrapper, "on_commit", _on_commit),
-    (BaseDatabaseWrapper, "_cursor", _call_unexposed),
-    (BaseDatabaseWrapper, "get_autocommit", _call_unexposed),
-    (BaseDatabaseWrapper, "close_if_unusable_or_obsolete", _call_unexposed),
+    (BaseDatabaseWrapper, "_cursor", call_unexposed),
+    (BaseDatabaseWrapper, "ensure_connection", call_unexposed),
+    (BaseDatabaseWrapper, "close_if_unusable_or_obsolete", call_unexposed),
     (Atomic, "__enter__", _enter_atomic),
     (CursorWrapper, "_execute_with_wrappers", _execute),
     (CursorWrapper, "callproc", _execute),
     (CursorWrapper, "__getattr__", _get_from_driver_cursor),
     (CursorWrapper, "__iter__", _iterate),
-    (CursorDebugWrapper, "execute", _call_cursor_unexposed),
-    (CursorDebugWrapper, "executemany", _call_cursor_unexposed),
+    (CursorDebugWrapper, "execute", call_unexposed),
+    (CursorDebugWrapper, "executemany", call_unexposed),
 )
 CursorWrapper.cursor = property(_get_driver_cursor, _set_driver_cursor)
 BaseDatabaseWrapper.connection = property(_get_driver_connection, _set_driver_connection)
 _kept.is_enabled = True
+_adopt_exposed()

@@ -22,6 +22,8 @@ from weakref import ref
 from sqlalchemy.engine import Connection, Engine, RootTransaction, TwoPhaseTransaction
 from sqlalchemy.util import await_only
 
+from fencelock._frameworks import _drivers
+from fencelock._frameworks._drivers import IS_BUSY, IS_EXPOSED, call_unexposed
 from fencelock._frameworks._statements import has_begun, is_aborted, is_write
 from fencelock._frameworks._wrapping import install
 from fencelock._process import _greenlets
@@ -41,15 +43,6 @@ if its transaction is older than these hooks.
 
 _CREATOR: Final = "_fencelock_creator"
 """The attribute of a connection or session that has the `Caller` who created it."""
-
-_IS_BUSY: Final = "_fencelock_is_busy"
-"""The attribute of a connection that is true while SQLAlchemy itself uses the driver."""
-
-_IS_EXPOSED: Final = "_fencelock_is_exposed"
-"""The attribute of a connection that is true once the program has got the driver's connection.
-
-The program may keep that, or a cursor, and use it under any later lock and in later transactions.
-"""
 
 _RIVAL: Final = (
     "another session or connection of this thread or task keeps it until its commit, and this one "
@@ -134,8 +127,6 @@ def transaction_of(connection: Connection) -> AlchemyTransaction | None:
         may_have_written = RECORD not in state and can_count(connection)
         transaction = state[RECORD] = AlchemyTransaction(connection)
         transaction.has_write = may_have_written
-        if state.get(_IS_EXPOSED):
-            transaction.last_use = sys.maxsize
     return transaction
 
 
@@ -161,13 +152,15 @@ def note_creator(method: Any, owner: Any, *args: Any, **kwargs: Any) -> None:
     vars(owner)[_CREATOR] = _callers.register()
     method(owner, *args, **kwargs)
     # The engine's execution options are set through the driver's connection.
-    vars(owner).pop(_IS_EXPOSED, None)
+    vars(owner).pop(IS_EXPOSED, None)
 
 
 def _begin(method: Any, root: RootTransaction, connection: Connection) -> None:
     _call_driver(connection, method, root, connection)
-    vars(connection)[RECORD] = None
+    (state := vars(connection))[RECORD] = None
     note_transaction(connection, is_open=True)
+    if IS_EXPOSED in state:
+        _expose(connection)
 
 
 def _note_use(transaction: AlchemyTransaction, connection: Connection, sql: object) -> list[Any]:
@@ -193,11 +186,11 @@ def _note_use(transaction: AlchemyTransaction, connection: Connection, sql: obje
 def _call_driver(connection: Connection, method: Any, *args: Any) -> Any:
     """Calls a method of SQLAlchemy whose use of `Connection.connection` is not the program's."""
     state = vars(connection)
-    was_busy, state[_IS_BUSY] = state.get(_IS_BUSY), True
+    was_busy, state[IS_BUSY] = state.get(IS_BUSY), True
     try:
         return method(*args)
     finally:
-        state[_IS_BUSY] = was_busy
+        state[IS_BUSY] = was_busy
 
 
 def _execute(method: Any, connection: Connection, dialect: Any, context: Any, *args: Any) -> Any:
@@ -212,15 +205,46 @@ def _execute(method: Any, connection: Connection, dialect: Any, context: Any, *a
             one.note_idle()
 
 
+def _expose(connection: Connection) -> None:
+    """Counts the driver's connection as a write under each lock, as its statements are unseen."""
+    vars(connection)[IS_EXPOSED] = True
+    if transaction := transaction_of(connection):
+        sql = "SELECT" if connection._execution_options.get("postgresql_readonly") else None
+        for one in _note_use(transaction, connection, sql):
+            one.last_use = sys.maxsize
+
+
 def _get_driver_connection(method: Any, connection: Connection) -> Any:
-    """Counts the driver's connection as a write, as the statements on it can't be seen."""
-    if not (state := vars(connection)).get(_IS_BUSY):
-        state[_IS_EXPOSED] = True
-        if transaction := transaction_of(connection):
-            sql = "SELECT" if connection._execution_options.get("postgresql_readonly") else None
-            for one in _note_use(transaction, connection, sql):
-                one.last_use = sys.maxsize
+    if not vars(connection).get(IS_BUSY):
+        _expose(connection)
     return method(connection)
+
+
+def _list_layers(connection: Connection) -> list[Any]:
+    pooled: Any = connection._dbapi_connection
+    layers = (pooled, pooled.dbapi_connection, pooled.driver_connection)
+    return [*{id(one): one for one in layers}.values()]
+
+
+def _adopt_exposed() -> None:
+    """Finds the connections whose driver the program has got before these hooks.
+
+    SQLAlchemy doesn't say whose they are. A single one is taken for the caller's. Any other user's
+    commit fails if it has released a lock that its transaction did not keep.
+    """
+    found = []
+    for connection in _drivers.find_instances(Connection):
+        # The connection is closed, or another thread is opening or closing it.
+        with suppress(AttributeError):
+            if _drivers.is_exposed(_list_layers(connection)):
+                found.append(connection)
+    for connection in found:
+        vars(connection)[IS_EXPOSED] = True
+        if transaction := transaction_of(connection):
+            transaction.last_use = sys.maxsize
+            _holds.adopt(transaction)
+            if len(found) == 1:
+                transaction.join()
 
 
 def _is_aborted(connection: Connection) -> bool:
@@ -297,6 +321,10 @@ install(
     (Connection, "__init__", note_creator),
     (Connection, "_exec_single_context", _execute),
     (Connection, "_exec_insertmany_context", _execute),
+    (Connection, "info", call_unexposed),
+    (Connection, "execution_options", call_unexposed),
+    (Connection, "get_isolation_level", call_unexposed),
     (Connection, "connection", _get_driver_connection),
 )
 _holds.follows_children = _kept.is_enabled = True
+_adopt_exposed()

@@ -14,6 +14,7 @@ from sqlalchemy.orm.session import Session, SessionTransaction, SessionTransacti
 from sqlalchemy.orm.state import InstanceState
 from sqlalchemy.util import ThreadLocalRegistry
 
+from fencelock._frameworks._drivers import IS_EXPOSED
 from fencelock._frameworks._sqlalchemy import (
     RECORD,
     TEST_OPTION,
@@ -118,14 +119,14 @@ def _connect(method: Any, begun: SessionTransaction, bind: Any, *args: Any, **kw
         return connection
     if known is not None and transaction.weak in known.sessions:
         return connection
-    if isinstance(bind, Connection) or (known is not None and known.native is not None):
+    # A record that locks may know of must not be replaced.
+    if isinstance(bind, Connection) or (known and (known.native or IS_EXPOSED in state)):
         if (outer := transaction_of(connection)) is not None:
             outer.sessions.add(transaction, None)
         return connection
     if known is not None:
         # A listener has run a statement, or the connection is older than these hooks.
         transaction.has_write |= known.has_write
-        transaction.last_use = max(transaction.last_use, known.last_use)
     elif RECORD not in state:
         transaction.has_write |= can_count(connection)
     state[RECORD] = transaction

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import sys
 import threading
+from collections.abc import Sequence
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
 from weakref import ref
@@ -117,9 +118,15 @@ It is no context variable, as `asyncio.to_thread` runs its function in another c
 latest: ContextVar[Caller | None] = ContextVar("fencelock.caller", default=None)
 """The `Caller` last registered in this context. It may be that of a parent task or thread."""
 
-type Entries = tuple[tuple[object, ref[Transaction]], ...]
+type Entries = Sequence[tuple[object, ref[Transaction]]]
 
-entered: ContextVar[Entries] = ContextVar("fencelock.transactions", default=())
+older: list[tuple[object, ref[Transaction]]] = []
+"""The transactions whose driver the program had before the hooks attached.
+
+Their users may be any thread, so every context begins with them. Usually there are none.
+"""
+
+entered: ContextVar[Entries] = ContextVar("fencelock.transactions", default=older)
 """The transactions that the current context has used, each with its user. They may have ended.
 
 Both are needed. The context separates the requests that one thread of a pool serves. The user
@@ -185,6 +192,7 @@ def find_entered() -> list[Transaction]:
         return []
     # Without ended entries, the caller's next acquire takes the fast path.
     if len(rest := _without_ended(entries)) < len(entries):
+        older[:] = _without_ended(older)
         entered.set(rest)
     return [one for user, weak in rest if (one := weak()) and one.has_user(user)]
 

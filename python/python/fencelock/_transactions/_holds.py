@@ -280,6 +280,12 @@ def note_use(transaction: Transaction) -> None:
     _callers.enter(transaction, user)
 
 
+def adopt(transaction: Transaction) -> None:
+    """Notes a transaction whose driver an unknown caller may use under any lock. See `note_freed`."""
+    _in_plain_threads.add(transaction, sys.maxsize)
+    _callers.older.append((None, transaction.weak))
+
+
 def find_loans() -> Iterator[tuple[str, Owners]]:
     """Yields the lock name and the owners of the lent leases under which the caller runs.
 

@@ -38,9 +38,10 @@ MISUSED: Final = (
     "statement in this session under the lock"
 )
 _FREED: Final = (
-    "a thread has worked in this transaction while the lock was held, but the lock is already "
-    "free, so its next holder may have missed those changes; commit under the lock, give the work "
-    "to a ThreadPoolExecutor, or set until_commit=False if the lock protects no rows"
+    "a thread, or a driver's cursor from before the first use of fencelock, may have worked in "
+    "this transaction under the lock, which is already free, so its next holder may have missed "
+    "those changes; commit under the lock, give a thread's work to a ThreadPoolExecutor, get a "
+    "cursor after fencelock.connect(), or set until_commit=False if the lock protects no rows"
 )
 
 
