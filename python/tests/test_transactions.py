@@ -8,7 +8,7 @@ import contextlib
 import contextvars
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -433,16 +433,109 @@ def test_another_thread_releases_a_lock_into_its_holders_transaction(
     assert not is_taken(client)
 
 
-def test_a_read_only_transaction_keeps_no_lock(client: fencelock.Client) -> None:
-    def skip(*_arguments: object) -> None:
-        """SQLite lacks the statement."""
+@pytest.fixture
+def twin() -> Iterator[None]:
+    """Adds the alias `twin`, which names the default database."""
+    connections["twin"] = connection.copy("twin")
+    yield
+    connections["twin"].close()
+    del connections["twin"]
 
+
+@pytest.mark.usefixtures("twin")
+@pytest.mark.parametrize("reader", ["alias", "alias in a transaction", "thread", "pool"])
+def test_another_connection_does_not_read_under_a_lent_lease(
+    client: fencelock.Client, reader: str
+) -> None:
+    def try_read(alias: str) -> None:
+        try:
+            read(alias)
+        except fencelock.WouldDeadlockError as error:
+            errors.append(error.lock)
+        finally:
+            if alias == "default":
+                connection.close()
+
+    def work() -> None:
+        read("other")
+        if reader == "thread":
+            (thread := threading.Thread(target=try_read, args=["default"])).start()
+            thread.join()
+        elif reader == "pool":
+            pool.submit(try_read, "default").result()
+        else:
+            try_read("twin")
+
+    errors: list[str | None] = []
+    outer = transaction.atomic("twin" if reader == "alias in a transaction" else "other")
+    with ThreadPoolExecutor(1) as pool, outer, transaction.atomic():
+        # Until the transaction has written, other connections miss nothing.
+        for step in (read, read, pay):
+            with client.lock("a"):
+                work()
+                step()
+        work()
+        assert not errors
+        with client.lock("a"):
+            work()
+        work()
+    assert errors == ["a"]
+
+
+@pytest.mark.usefixtures("twin")
+def test_a_second_alias_logs_under_a_lent_lease(client: fencelock.Client) -> None:
+    connections["twin"].cursor().execute("CREATE TEMP TABLE log (id)")
     with transaction.atomic():
-        with connection.execute_wrapper(skip):
-            connection.cursor().execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE, READ ONLY")
+        for _ in range(2):
+            with client.lock("a"), transaction.atomic("twin"):
+                pay()
+                connections["twin"].cursor().execute("INSERT INTO log VALUES (1)")
+
+
+def pretend(sql: str) -> None:
+    """Shows the hooks a statement that SQLite lacks."""
+    with connection.execute_wrapper(lambda *_arguments: None):
+        connection.cursor().execute(sql)
+
+
+@pytest.mark.parametrize(
+    ("sql", "is_read_only"),
+    [
+        ("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE, READ ONLY", True),
+        ("SET LOCAL transaction_read_only = on", True),
+        ("set transaction_read_only to 'true'", True),
+        ("SET LOCAL lock_timeout = 5; SET LOCAL TRANSACTION READ ONLY", True),
+        ("SELECT set_config('transaction_read_only', 'on', true)", True),
+        ("/* report */ BEGIN READ ONLY", True),
+        ("PRAGMA query_only = 1", True),
+        ("SET LOCAL transaction_read_only = off", False),
+        ("SET LOCAL transaction_read_only = %s", False),
+        ("SET TRANSACTION READ ONLY; SET TRANSACTION READ WRITE", False),
+        ("SET TRANSACTION ISOLATION LEVEL READ COMMITTED", False),
+        ("SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY", False),
+        ("SET default_transaction_read_only = on", False),
+    ],
+)
+def test_a_read_only_transaction_keeps_no_lock(
+    client: fencelock.Client, sql: str, is_read_only: bool
+) -> None:
+    with transaction.atomic():
+        pretend(sql)
         with client.lock("a"):
             read()
-        assert not is_taken(client)
+            pretend("CALL report()")
+        assert is_taken(client) != is_read_only
+
+
+def test_a_read_only_savepoint_leaves_its_transaction_able_to_write(
+    client: fencelock.Client,
+) -> None:
+    with transaction.atomic():
+        with transaction.atomic():
+            pretend("SET TRANSACTION READ ONLY")
+        with client.lock("a"):
+            read()
+        assert is_taken(client)
 
 
 @pytest.mark.parametrize("inner", ["savepoint", "no savepoint", "none"])

@@ -155,6 +155,21 @@ def test_the_driver_of_a_read_only_connection_keeps_no_lock(
         assert not is_kept(client, lambda: raw_cursor(session).execute("SELECT 1"))
 
 
+@pytest.mark.parametrize("scope", ["transaction", "savepoint", "earlier transaction"])
+def test_the_driver_keeps_no_lock_after_a_statement_has_made_it_read_only(
+    client: fencelock.Client, engine: Engine, scope: str
+) -> None:
+    with engine.connect() as connection:
+        with contextlib.ExitStack() as stack:
+            if scope != "transaction":
+                begin = connection.begin_nested if scope == "savepoint" else connection.begin
+                stack.enter_context(begin())
+            event.listen(engine, "do_execute", lambda _cursor, sql, *_: sql.startswith("SET"))
+            connection.execute(text("SET LOCAL transaction_read_only = on"))
+        connection.execute(text("SELECT 1"))
+        assert is_kept(client, lambda: connection.connection) == (scope != "transaction")
+
+
 def test_a_listener_that_reads_the_connections_info_is_no_write(
     client: fencelock.Client, engine: Engine
 ) -> None:
@@ -718,6 +733,38 @@ def test_a_lent_lease_refuses_reads_but_allows_other_databases_and_other_callers
             write(engine, UPDATE.text)
     other.dispose()
     assert balance(engine) == 3
+
+
+@pytest.mark.parametrize("reader", ["new thread", "its thread", "older thread", "pool's thread"])
+def test_a_lent_lease_refuses_the_reads_of_the_threads_that_start_under_it(
+    client: fencelock.Client, engine: Engine, reader: str
+) -> None:
+    def read() -> None:
+        try:
+            ends.append(balance(engine))
+        except fencelock.WouldDeadlockError as error:
+            ends.append(error.lock)
+
+    def run(target: Callable[[], object]) -> None:
+        (thread := threading.Thread(target=target)).start()
+        thread.join()
+
+    ends: list[object] = []
+    is_lent = threading.Event()
+    older = threading.Thread(target=lambda: is_lent.wait() and read())
+    with Session(engine) as session, ThreadPoolExecutor(1) as pool:
+        assert is_kept(client, lambda: deposit(session))
+        older.start()
+        with client.lock("a"):
+            if reader == "pool's thread":
+                pool.submit(int).result()
+                in_thread(lambda: pool.submit(read).result())
+            elif reader != "older thread":
+                run(read if reader == "new thread" else lambda: run(read))
+            is_lent.set()
+            older.join()
+    expected = {"older thread": [], "pool's thread": [0]}.get(reader, ["a"])
+    assert ends == [*expected, 0]
 
 
 def test_a_wait_for_a_kept_lock_advises_a_commit(client: fencelock.Client, engine: Engine) -> None:

@@ -22,15 +22,15 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorDebugWrapper, CursorWrapper
 from django.db.transaction import Atomic
 
-from fencelock._frameworks import _drivers
+from fencelock._frameworks import _drivers, _executors, _threads  # noqa: F401
 from fencelock._frameworks._drivers import IS_BUSY, IS_EXPOSED, call_unexposed
-from fencelock._frameworks._statements import is_aborted, is_read_only, is_write
+from fencelock._frameworks._statements import is_aborted, is_read_only, is_write, read_access_mode
 from fencelock._frameworks._wrapping import install
 from fencelock._scopes._commits import before_commit, note_transaction
 from fencelock._scopes._tracking import is_in_event_loop
 from fencelock._transactions import _callers, _kept
-from fencelock._transactions._holds import clock
-from fencelock._transactions._transaction import Transaction
+from fencelock._transactions._holds import clock, find_loans
+from fencelock._transactions._transaction import RIVAL, Transaction, keepers, refusal_error
 
 if TYPE_CHECKING:
     from fencelock._process._leases import LockKey
@@ -49,7 +49,8 @@ _RUNS_HOOKS: Final = "run_commit_hooks_on_set_autocommit_on"
 _RESULTS: Final = CursorWrapper.WRAP_ERROR_ATTRS | {"close", "description", "lastrowid", "rowcount"}
 """The attributes of a driver's cursor that give the program no way to send a statement."""
 
-_ACCESS_MODE: Final = re.compile(r"\s*SET\s+TRANSACTION\b.*\bREAD\s+(?:(ONLY)|WRITE)", re.I)
+_READS_NOTHING: Final = re.compile(r"(?is)BEGIN|SAVEPOINT|RELEASE|ROLLBACK|SET|INSERT(?!.*SELECT)")
+"""Matches what a second alias needs to add rows to a log, which are to outlast a rollback."""
 
 _last_begin: ContextVar[int] = ContextVar("fencelock.django", default=-1)
 """The `clock` at which the current context has last entered an `atomic` block."""
@@ -85,7 +86,7 @@ class _DjangoTransaction(_InThread):
 
     Attributes:
         last_hook: The `clock` at which the last `on_commit` hook was registered.
-        is_read_only: What a `SET TRANSACTION` has said; None if there was none.
+        is_read_only: What a statement such as `SET TRANSACTION` has said; None if there was none.
         hooks: The keepers of the locks that outlast the commit.
     """
 
@@ -249,17 +250,34 @@ def _on_commit(method: Any, connection: Any, *args: Any, **kwargs: Any) -> None:
         _open_record(connection).last_hook = next(clock)
 
 
+def _database_of(connection: Any) -> object:
+    found = [str(connection.settings_dict[key]) for key in ("HOST", "PORT", "NAME")]
+    return connection if ":memory:" in found else (connection.vendor, found)
+
+
+def _check_no_rival(connection: Any) -> None:
+    """Refuses a statement that would miss the writes of a transaction whose lease it runs under."""
+    for name, owners in find_loans():
+        alive = (one for weak in owners if isinstance(one := weak(), _DjangoTransaction))
+        writers = [one._connection for one in alive if one.has_write and not one.has_ended]
+        if connection not in writers and _database_of(connection) in map(_database_of, writers):
+            raise refusal_error(name, RIVAL)
+
+
 def _execute(method: Any, cursor: Any, *args: Any, **kwargs: Any) -> Any:
-    connection = cursor.db
+    connection, sql = cursor.db, args[0] if args else None
+    if keepers and not _READS_NOTHING.match(str(sql)):
+        _check_no_rival(connection)
     if connection.autocommit or connection.closed_in_transaction:
         return call_unexposed(method, cursor, *args, **kwargs)
-    transaction, sql = _open_record(connection), args[0] if args else None
+    transaction = _open_record(connection)
     _callers.enter(transaction, threading.get_ident())
     transaction.note_use()
     if not transaction.has_write:
-        transaction.has_write = is_write(sql)
-        if isinstance(sql, str) and (mode := _ACCESS_MODE.match(sql)):
-            transaction.is_read_only = bool(mode[1])
+        transaction.has_write = is_write(sql, transaction.is_read_only)
+        # PostgreSQL restores the mode at the end of a savepoint.
+        if (mode := read_access_mode(sql)) is not None:
+            transaction.is_read_only = mode and not any(connection.savepoint_ids)
     transaction.note_statement(sql)
     try:
         return call_unexposed(method, cursor, *args, **kwargs)

@@ -1,7 +1,7 @@
 """Ties each call in a `ThreadPoolExecutor` to its submitter, instead of the thread that runs it.
 
 A pool's thread serves unrelated requests in one context. So each call begins with no record of
-earlier calls' SQLAlchemy transactions, and counts as running under the locks that its submitter
+earlier calls' transactions, and counts as running under the locks that its submitter
 holds. Importing this module installs the hook.
 """
 
@@ -25,7 +25,7 @@ def _submit(pool: ThreadPoolExecutor, fn: Callable[..., Any], /, *args: Any, **k
         # This subclass pickles its calls, which share no session with their submitter.
         return _original(pool, fn, *args, **kwargs)
     holders, call = _holds.holders.get(), _callers.PoolCall((fn, *args, *kwargs.values()))
-    submitter = call.submitter
+    submitter, starters = call.submitter, _holds.starters.get()
     # Waiters for the submitter's locks may fill asyncio's pool, so it must not queue behind them.
     # The program's own pools are left alone, as it may rely on their size and their threads.
     needs_spare_thread = (
@@ -39,6 +39,7 @@ def _submit(pool: ThreadPoolExecutor, fn: Callable[..., Any], /, *args: Any, **k
         tokens: tuple[Any, ...] = (
             _callers.latest.set(None),
             _holds.holders.set(holders),
+            _holds.starters.set(starters),
             _callers.entered.set(()),
         )
         _callers.worker.call = call

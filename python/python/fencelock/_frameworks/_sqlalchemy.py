@@ -22,14 +22,14 @@ from weakref import ref
 from sqlalchemy.engine import Connection, Engine, RootTransaction, TwoPhaseTransaction
 from sqlalchemy.util import await_only
 
-from fencelock._frameworks import _drivers
+from fencelock._frameworks import _drivers, _threads  # noqa: F401
 from fencelock._frameworks._drivers import IS_BUSY, IS_EXPOSED, call_unexposed
-from fencelock._frameworks._statements import has_begun, is_aborted, is_write
+from fencelock._frameworks._statements import has_begun, is_aborted, is_write, read_access_mode
 from fencelock._frameworks._wrapping import install
 from fencelock._process import _greenlets
 from fencelock._scopes._commits import before_commit, note_transaction
 from fencelock._transactions import _callers, _holds, _kept
-from fencelock._transactions._transaction import Transaction, refusal_error
+from fencelock._transactions._transaction import RIVAL, Transaction, keepers, refusal_error
 
 TEST_OPTION: Final = "fencelock_test_transaction"
 """The execution option of a connection whose transaction surrounds a test, and so never counts."""
@@ -44,12 +44,8 @@ if its transaction is older than these hooks.
 _CREATOR: Final = "_fencelock_creator"
 """The attribute of a connection or session that has the `Caller` who created it."""
 
-_RIVAL: Final = (
-    "another session or connection of this thread or task keeps it until its commit, and this one "
-    "can't see that one's changes; commit the first session before you acquire the lock again, use "
-    "one session for both, or set until_commit=False if the lock protects none of the first "
-    "session's rows"
-)
+_READ_ONLY: Final = "_fencelock_read_only"
+"""The attribute of a connection that has its transaction, if a statement has made it read-only."""
 
 
 class AlchemyTransaction(Transaction):
@@ -94,7 +90,7 @@ class AlchemyTransaction(Transaction):
 
     def note_loan(self, name: str, owners: _holds.Owners) -> None:
         if self.is_rival(owners):
-            self.refusal = name, _RIVAL
+            self.refusal = name, RIVAL
 
     def note_commit(self, _committed: RootTransaction) -> None:
         """Notes that the database has committed one of this transaction's connections."""
@@ -167,9 +163,9 @@ def _note_use(transaction: AlchemyTransaction, connection: Connection, sql: obje
     """Notes a statement before it is sent. Returns the transactions that it is part of."""
     # Under a lease that another transaction has lent, a read would miss that one's changes, and a
     # write could wait forever for one of its rows.
-    for name, owners in _holds.find_loans() if _holds.holders.get() else ():
+    for name, owners in _holds.find_loans() if keepers else ():
         if transaction.is_rival(owners, [connection.engine]):
-            raise refusal_error(name, _RIVAL)
+            raise refusal_error(name, RIVAL)
     users = transaction.find_users()
     for one in users:
         if one.refusal is not None and is_write(sql):
@@ -179,7 +175,8 @@ def _note_use(transaction: AlchemyTransaction, connection: Connection, sql: obje
             # A test's outer transaction never keeps locks, but a session that has joined it does,
             # until the session's own commit.
             is_joined = one is not transaction and not _is_autocommit(connection)
-            one.has_write = is_joined or can_count(connection)
+            is_read_only = vars(connection).get(_READ_ONLY) is connection._transaction
+            one.has_write = is_write(sql, is_read_only) and (is_joined or can_count(connection))
     return users
 
 
@@ -198,6 +195,10 @@ def _execute(method: Any, connection: Connection, dialect: Any, context: Any, *a
     users = () if transaction is None else _note_use(transaction, connection, context.statement)
     for one in users:
         one.note_statement(context.statement)
+    # PostgreSQL restores the mode at the end of a savepoint.
+    if context.is_text and (mode := read_access_mode(context.statement)) is not None:
+        is_set = mode and not connection.in_nested_transaction()
+        vars(connection)[_READ_ONLY] = is_set and connection._transaction
     try:
         return _call_driver(connection, method, connection, dialect, context, *args)
     finally:

@@ -12,6 +12,14 @@ _READS: Final = frozenset(
 )
 """The first words of statements that change no rows."""
 
+_ACCESS_MODE: Final = re.compile(
+    r"""(?:(?:^|;|\*/) \s* (?:SET|START|BEGIN|PRAGMA) \s+ (?:LOCAL\s+|SESSION\s+)?
+    (?:(?:(?:TRANSACTION|ISOLATION)\b[^;]*?)? READ\s+(?=ONLY|WRITE) | query_only
+    | transaction_read_only(?:\s+TO)?)|set_config\(\s*'transaction_read_only')[\s=(,']*(%|\w+)""",
+    re.IGNORECASE | re.VERBOSE,
+)
+"""Matches the statements that make the open transaction read-only, or undo that."""
+
 _IDLE: Final = 0
 _IN_ERROR: Final = 3
 """`PQTRANS_IDLE` and `PQTRANS_INERROR` of libpq, as psycopg 2 and 3 report them."""
@@ -41,10 +49,22 @@ def is_read_only(driver_connection: object) -> bool:
     return is_set or "on" in map(read, ("default_transaction_read_only", "in_hot_standby"))
 
 
-def is_write(sql: object) -> bool:
-    """Whether `sql` may change rows. Unknown statements, such as `CALL`, count as writes."""
+def read_access_mode(sql: object) -> bool | None:
+    """Whether `sql` makes its transaction read-only; None if it leaves that as it is."""
+    if not isinstance(sql, str) or (sql.startswith("SELECT") and "read_only" not in sql):
+        return None
+    modes = _ACCESS_MODE.findall(sql)
+    return modes[-1].upper() in ("ONLY", "ON", "TRUE", "YES", "1") if modes else None
+
+
+def is_write(sql: object, is_read_only: bool | None = False) -> bool:
+    """Whether `sql` may change rows.
+
+    Unknown statements, such as `CALL`, count as writes unless the transaction is read-only. Plain
+    writes always count, as a statement that was not understood may have undone that mode.
+    """
     if not isinstance(sql, str):
-        return True
+        return not is_read_only
     if sql.startswith(("SELECT", "SAVEPOINT", "RELEASE")) and ";" not in sql:
         if "INTO" not in sql and "into" not in sql:
             return False
@@ -52,4 +72,5 @@ def is_write(sql: object) -> bool:
         return True
     code = " ".join(_QUOTED_OR_COMMENT.sub(" ", sql).upper().split())
     words = set(_FIRST_WORD.findall(code)) - _READS
-    return " INTO " in code or bool(_CHANGE.search(code) if words == {"WITH"} else words)
+    is_known = is_read_only or words == {"WITH"}
+    return " INTO " in code or bool(_CHANGE.search(code) if is_known else words)

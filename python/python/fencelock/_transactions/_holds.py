@@ -101,6 +101,11 @@ holders: ContextVar[tuple[tuple[ref[_Holder], int], ...]] = ContextVar(
 Each comes with the time of its last acquire that this context has seen.
 """
 
+starters: ContextVar[tuple[tuple[ref[_Holder], int], ...]] = ContextVar(
+    "fencelock.starters", default=()
+)
+"""The `holders` of the caller that has started this plain thread. Only their loans concern it."""
+
 type Request = tuple[_Holder, int]
 """A holder, and the time of one of its acquires."""
 
@@ -165,8 +170,8 @@ class Hold:
 
     def note_loan(self, name: str, owners: Owners) -> None:
         """Notes that the lease is lent, so that `find_loans` yields it until `end_loan`."""
-        if self._request is not None and owners:
-            holder, acquired = self._request
+        if owners:
+            self._request = holder, acquired = self._request or begin_request()
             self.owners = owners
             holder.loans.setdefault(owners, {})[acquired] = name
 
@@ -291,7 +296,7 @@ def find_loans() -> Iterator[tuple[str, Owners]]:
 
     Of one holder's leases with the same owners, only the first is yielded.
     """
-    for weak, acquired in holders.get():
+    for weak, acquired in (*holders.get(), *starters.get()):
         for owners, names in holder.loans.copy().items() if (holder := weak()) else ():
             try:
                 first, name = next(iter(names.items()))

@@ -37,6 +37,11 @@ MISUSED: Final = (
     "may have missed its changes; commit before you await or submit that work, or let it run a "
     "statement in this session under the lock"
 )
+RIVAL: Final = (
+    "the transaction of another session or connection keeps it until its commit, and this one "
+    "can't see that one's changes; commit before you acquire the lock again, use one session or "
+    "connection for both, or set until_commit=False if the lock protects none of that one's rows"
+)
 _FREED: Final = (
     "a thread, or a driver's cursor from before the first use of fencelock, may have worked in "
     "this transaction under the lock, which is already free, so its next holder may have missed "
