@@ -76,6 +76,44 @@ def test_the_drop_ins_change_no_library(program: Callable[[str], Program]) -> No
     assert program(USE_DROP_INS).end() == (0, "[] True\n")
 
 
+RUNNING_COMMIT = """
+import fencelock, sqlalchemy, threading
+
+logging.basicConfig()
+engine = sqlalchemy.create_engine("sqlite://", poolclass=sqlalchemy.NullPool)
+steps = threading.Barrier(2)
+
+def commit(driver):
+    steps.wait()
+    steps.wait()
+    driver.commit()
+
+def work():
+    with engine.connect() as connection:
+        connection.exec_driver_sql("CREATE TABLE log (id)")
+        engine.dialect.do_commit = commit
+        connection.commit()
+        steps.wait()
+        steps.wait()
+
+threading.Thread(target=work).start()
+steps.wait()
+with fencelock.connect() as client:
+    steps.wait()
+    steps.wait()
+    client.lock("a").acquire().release()
+    print(client.list())
+    steps.wait()
+"""
+
+
+@pytest.mark.file
+def test_a_commit_that_runs_while_the_hooks_attach_keeps_no_later_lock(
+    program: Callable[[str], Program],
+) -> None:
+    assert program(RUNNING_COMMIT).end() == (0, "[]\n")
+
+
 BEGIN = {
     "django": """
 import django
@@ -121,6 +159,7 @@ def work(name, take):
     except fencelock.WouldDeadlockError as error:
         ends[name] = "refused" if "cursor" in str(error) else error
 
+logging.basicConfig()
 ends, has_begun = {}, threading.Barrier(len(TAKES))
 threads = [threading.Thread(target=work, args=one) for one in TAKES.items()]
 for thread in threads:

@@ -749,9 +749,13 @@ def test_a_lent_lease_refuses_the_reads_of_the_threads_that_start_under_it(
         (thread := threading.Thread(target=target)).start()
         thread.join()
 
+    def read_later() -> None:
+        is_lent.wait()
+        read()
+
     ends: list[object] = []
     is_lent = threading.Event()
-    older = threading.Thread(target=lambda: is_lent.wait() and read())
+    older = threading.Thread(target=read_later)
     with Session(engine) as session, ThreadPoolExecutor(1) as pool:
         assert is_kept(client, lambda: deposit(session))
         older.start()

@@ -5,8 +5,6 @@ gets none. The hooks report transactions to `_transactions`, which imports no fr
 them at the first acquire would be too late: they would miss who has created a session.
 """
 
-from __future__ import annotations
-
 import importlib
 import sys
 from collections.abc import Sequence

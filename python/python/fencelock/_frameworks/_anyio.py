@@ -17,11 +17,7 @@ from anyio import CapacityLimiter, to_thread
 
 from fencelock._transactions import _callers, _holds, _kept
 
-_VARIABLES: Final[tuple[ContextVar[Any], ...]] = (
-    _callers.latest,
-    _holds.holders,
-    _callers.entered,
-)
+_VARIABLES: Final[list[ContextVar[Any]]] = [_callers.latest, _holds.holders, _callers.entered]
 """The context variables that are copied from the pool's thread back to the awaiting task."""
 
 _original: Final[Any] = to_thread.run_sync

@@ -9,8 +9,6 @@ otherwise keep locks.
 # mypy: disable-error-code="import-untyped"
 # ruff: noqa: ANN401
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Iterator
@@ -209,13 +207,9 @@ def _close(method: Any, connection: Any) -> None:
         _end(connection, has_committed=False)
 
 
-def _set_autocommit(
-    method: Any,
-    connection: Any,
-    autocommit: bool,
-    force_begin_transaction_with_broken_autocommit: bool = False,
-) -> None:
-    is_atomic, state = force_begin_transaction_with_broken_autocommit, vars(connection)
+def _set_autocommit(method: Any, connection: Any, autocommit: bool, *args: Any, **kw: Any) -> None:
+    # Only `atomic` passes `force_begin_transaction_with_broken_autocommit`.
+    is_atomic, state = any((*args, *kw.values())), vars(connection)
     # With SQLite and MySQL, turning autocommit on commits an open transaction.
     is_commit = autocommit and _RECORD in state and not connection.in_atomic_block
     if is_commit:
@@ -302,10 +296,6 @@ def _get_driver_cursor(cursor: Any) -> Any:
     return vars(cursor)["cursor"]
 
 
-def _set_driver_cursor(cursor: Any, driver_cursor: object) -> None:
-    vars(cursor)["cursor"] = driver_cursor
-
-
 def _get_from_driver_cursor(method: Any, cursor: Any, name: str) -> Any:
     """Counts a fetch as a use. Other attributes, such as psycopg's `copy`, expose the driver."""
     # `copy.copy` looks attributes up before it has set any.
@@ -330,10 +320,10 @@ def _adopt_exposed() -> None:
         if (state := vars(connection)).get("connection") is not None:
             thread = connection._thread_ident
             if _drivers.is_exposed([state["connection"]], is_idle=thread == threading.get_ident()):
+                # In another context, the caller does not enter a transaction that is not its own.
+                Context().run(_get_driver_connection, connection)
                 state[IS_EXPOSED] = True
-                if connection.in_atomic_block and not connection.closed_in_transaction:
-                    # Another context keeps the caller outside a transaction that is not its own.
-                    transaction = Context().run(_open_record, connection)
+                if (transaction := state.get(_RECORD)) is not None:
                     transaction.thread = thread
                     _callers.older.append((thread, transaction.weak))
 
@@ -355,7 +345,7 @@ install(
     (CursorDebugWrapper, "execute", call_unexposed),
     (CursorDebugWrapper, "executemany", call_unexposed),
 )
-CursorWrapper.cursor = property(_get_driver_cursor, _set_driver_cursor)
+CursorWrapper.cursor = property(_get_driver_cursor, lambda own, raw: vars(own).update(cursor=raw))
 BaseDatabaseWrapper.connection = property(_get_driver_connection, _set_driver_connection)
 _kept.is_enabled = True
 _adopt_exposed()

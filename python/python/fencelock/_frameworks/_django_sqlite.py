@@ -11,7 +11,7 @@ from django.db.backends.sqlite3.features import DatabaseFeatures
 from fencelock._frameworks._drivers import call_unexposed
 
 # Before Django 6.0, this is a constant.
-if _read := getattr(DatabaseFeatures.max_query_params, "fget", None):
+if isinstance(_limit := DatabaseFeatures.max_query_params, property):
     DatabaseFeatures.max_query_params = property(
-        lambda features: call_unexposed(lambda _: _read(features), features.connection)
+        lambda features: call_unexposed(lambda _: _limit.__get__(features), features.connection)
     )

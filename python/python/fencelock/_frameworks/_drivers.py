@@ -12,6 +12,8 @@ import sys
 from collections import Counter
 from typing import Any, Final
 
+from fencelock._frameworks._statements import ACTIVE, read_status
+
 IS_EXPOSED: Final = "_fencelock_is_exposed"
 """The attribute of a framework's connection that is true once the program has got its driver.
 
@@ -64,6 +66,6 @@ def is_exposed(layers: list[Any], *, is_idle: bool = False) -> bool:
     counts = [known[id(one)] for one in layers]
     # The argument of `getrefcount` is one more reference.
     is_held = [sys.getrefcount(layers[at]) > count + 1 for at, count in enumerate(counts)]
+    is_running = any(is_held[first_cursor:]) or read_status(layers[first_cursor - 1]) == ACTIVE
     # Only `layers` is known to refer to a cursor that the program has made.
-    has_own_cursor = 1 in counts[first_cursor:]
-    return has_own_cursor or (any(is_held) and (is_idle or not any(is_held[first_cursor:])))
+    return 1 in counts[first_cursor:] or (any(is_held) and (is_idle or not is_running))

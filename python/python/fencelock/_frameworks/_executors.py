@@ -7,23 +7,19 @@ holds. Importing this module installs the hook.
 
 # ruff: noqa: ANN401
 
-import functools
 import sys
-from collections.abc import Callable
 from concurrent.futures.thread import ThreadPoolExecutor
-from typing import Any, Final
+from typing import Any
 
+from fencelock._frameworks._wrapping import install
 from fencelock._transactions import _callers, _holds, _kept
 
-_original: Final[Any] = ThreadPoolExecutor.submit
 
-
-@functools.wraps(_original)
-def _submit(pool: ThreadPoolExecutor, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+def _submit(method: Any, pool: ThreadPoolExecutor, fn: Any, /, *args: Any, **kwargs: Any) -> Any:
     interpreters = sys.modules.get("concurrent.futures.interpreter")
     if isinstance(pool, getattr(interpreters, "InterpreterPoolExecutor", ())):
         # This subclass pickles its calls, which share no session with their submitter.
-        return _original(pool, fn, *args, **kwargs)
+        return method(pool, fn, *args, **kwargs)
     holders, call = _holds.holders.get(), _callers.PoolCall((fn, *args, *kwargs.values()))
     submitter, starters = call.submitter, _holds.starters.get()
     # Waiters for the submitter's locks may fill asyncio's pool, so it must not queue behind them.
@@ -52,12 +48,12 @@ def _submit(pool: ThreadPoolExecutor, fn: Callable[..., Any], /, *args: Any, **k
                 token.var.reset(token)
 
     if not needs_spare_thread:
-        return _original(pool, run, *args, **kwargs)
+        return method(pool, run, *args, **kwargs)
     spare, submitter.has_spare_thread = ThreadPoolExecutor(1, "asyncio-spare"), True
-    future = _original(spare, run, *args, **kwargs)
+    future = method(spare, run, *args, **kwargs)
     future.add_done_callback(lambda _: setattr(submitter, "has_spare_thread", False))
     spare.shutdown(wait=False)
     return future
 
 
-ThreadPoolExecutor.submit = _submit  # type: ignore[method-assign,assignment]
+install((ThreadPoolExecutor, "submit", _submit))

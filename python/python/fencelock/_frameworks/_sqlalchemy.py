@@ -10,10 +10,7 @@ transactions of sessions.
 
 # ruff: noqa: ANN401
 
-from __future__ import annotations
-
 import sys
-import threading
 from collections.abc import Callable
 from contextlib import closing, suppress
 from typing import Any, Final
@@ -60,13 +57,17 @@ class AlchemyTransaction(Transaction):
         super().__init__()
         self._owner = ref(owner)
         self.sessions: _callers.Table[None] = _callers.Table()
-        self.is_older_than_hooks = _CREATOR not in vars(owner)
-        self.creator = vars(owner).setdefault(_CREATOR, None)
+        self.creator = vars(owner).get(_CREATOR)
         if self.creator is not None:
             self.creator.transactions.add(self, None)
 
     def find_owner(self) -> Any:
         return self._owner()
+
+    def find_counting(self) -> list[Transaction]:
+        # The hooks miss the end of a commit that was running when they attached.
+        is_open = (connection := self._owner()) is not None and connection.in_transaction()
+        return [self] if self.has_write and is_open else []
 
     def find_users(self) -> list[Any]:
         """Returns this transaction, and those of the sessions that have joined it."""
@@ -131,8 +132,10 @@ def _is_autocommit(connection: Connection) -> bool:
         return True
     if (pooled := connection._dbapi_connection) is None:
         return False
-    is_on = getattr(pooled.dbapi_connection, "autocommit", None) is True
-    with suppress(AttributeError, NotImplementedError):
+    is_on = False
+    # A dialect may have no answer, and SQLite gives none to another thread.
+    with suppress(Exception):
+        is_on = getattr(pooled.dbapi_connection, "autocommit", None) is True
         is_on = is_on or connection.dialect.detect_autocommit_setting(pooled.dbapi_connection)  # type: ignore[arg-type]
     # SQLAlchemy's manual has SQLite's users turn this mode on, and send `BEGIN` in a listener.
     return is_on and not has_begun(pooled.driver_connection)
@@ -224,7 +227,7 @@ def _get_driver_connection(method: Any, connection: Connection) -> Any:
 def _list_layers(connection: Connection) -> list[Any]:
     pooled: Any = connection._dbapi_connection
     layers = (pooled, pooled.dbapi_connection, pooled.driver_connection)
-    return [*{id(one): one for one in layers}.values()]
+    return [*{id(one): one for one in layers if one is not None}.values()]
 
 
 def _adopt_exposed() -> None:
@@ -238,14 +241,13 @@ def _adopt_exposed() -> None:
         # The connection is closed, or another thread is opening or closing it.
         with suppress(AttributeError):
             if _drivers.is_exposed(_list_layers(connection)):
-                found.append(connection)
-    for connection in found:
-        vars(connection)[IS_EXPOSED] = True
-        if transaction := transaction_of(connection):
-            transaction.last_use = sys.maxsize
-            _holds.adopt(transaction)
-            if len(found) == 1:
-                transaction.join()
+                vars(connection)[IS_EXPOSED] = True
+                if transaction := transaction_of(connection):
+                    transaction.last_use = sys.maxsize
+                    _holds.adopt(transaction)
+                    found.append(transaction)
+    if len(found) == 1:
+        found[0].join()
 
 
 def _is_aborted(connection: Connection) -> bool:
@@ -312,7 +314,6 @@ def _end_rolled_back(connection: Connection) -> None:
         transaction.end(wait, has_committed=False)
 
 
-_holds.older_threads.update(threading.enumerate())
 install(
     (RootTransaction, "_close_impl", _close),
     (RootTransaction, "_connection_commit_impl", _commit),

@@ -14,16 +14,9 @@ from sqlalchemy.orm.session import Session, SessionTransaction, SessionTransacti
 from sqlalchemy.orm.state import InstanceState
 from sqlalchemy.util import ThreadLocalRegistry
 
+from fencelock._frameworks import _sqlalchemy
 from fencelock._frameworks._drivers import IS_EXPOSED
-from fencelock._frameworks._sqlalchemy import (
-    RECORD,
-    TEST_OPTION,
-    AlchemyTransaction,
-    can_count,
-    note_creator,
-    transaction_of,
-    wait,
-)
+from fencelock._frameworks._sqlalchemy import RECORD, TEST_OPTION, can_count, transaction_of, wait
 from fencelock._frameworks._wrapping import install
 from fencelock._transactions._holds import note_use
 from fencelock._transactions._transaction import PendingJob, Transaction
@@ -32,7 +25,7 @@ _THREAD: Final = "_fencelock_thread"
 """The attribute of a session that has the thread for which a `scoped_session` keeps it."""
 
 
-class _SessionTransaction(AlchemyTransaction):
+class _SessionTransaction(_sqlalchemy.AlchemyTransaction):
     """The outermost transaction of a session. Unflushed changes count as writes, too."""
 
     def is_in_threads_session(self) -> bool:
@@ -89,16 +82,12 @@ def _note_use(session: Session) -> _SessionTransaction | None:
         transaction = vars(session)[RECORD] = _SessionTransaction(session)
         bind = session.bind
         if isinstance(bind, Connection) and bind._execution_options.get(TEST_OPTION):
-            _imitate_commits(session)
+            # A session that has joined a test's transaction behaves as it does at a real commit.
+            if not event.contains(session, "before_commit", _check_in_test):
+                event.listen(session, "before_commit", _check_in_test)
+                event.listen(session, "after_commit", _end_in_test, insert=True)
     note_use(transaction)
     return transaction
-
-
-def _imitate_commits(session: Session) -> None:
-    """Lets a session that has joined a test's transaction behave as it does at a real commit."""
-    if not event.contains(session, "before_commit", _check_in_test):
-        event.listen(session, "before_commit", _check_in_test)
-        event.listen(session, "after_commit", _end_in_test, insert=True)
 
 
 def _check_in_test(session: Session) -> None:
@@ -139,14 +128,11 @@ def _close(method: Any, ending: SessionTransaction, *args: Any, **kwargs: Any) -
     try:
         method(ending, *args, **kwargs)
     finally:
-        if transaction is None:
-            pass
-        elif ending.parent is None:
+        if transaction is not None and ending.parent is None:
             transaction.end(wait, has_committed=has_committed)
-        elif ending.nested and not has_committed:
-            transaction.undo_jobs(
-                transaction.jobs_before_savepoint.get(ref(ending), len(transaction.jobs))
-            )
+        elif transaction is not None and ending.nested and not has_committed:
+            first = transaction.jobs_before_savepoint.get(ref(ending), len(transaction.jobs))
+            transaction.undo_jobs(first)
 
 
 def _modify(method: Any, state: InstanceState[Any], *args: Any, **kwargs: Any) -> None:
@@ -171,7 +157,7 @@ def _find_scoped(method: Any, registry: ThreadLocalRegistry[Any]) -> object:
 
 install(
     (SessionTransaction, "close", _close),
-    (Session, "__init__", note_creator),
+    (Session, "__init__", _sqlalchemy.note_creator),
     (SessionTransaction, "_connection_for_bind", _connect),
     (InstanceState, "_modified_event", _modify),
     (Session, "_before_attach", _attach),

@@ -20,24 +20,24 @@ _ACCESS_MODE: Final = re.compile(
 )
 """Matches the statements that make the open transaction read-only, or undo that."""
 
-_IDLE: Final = 0
-_IN_ERROR: Final = 3
-"""`PQTRANS_IDLE` and `PQTRANS_INERROR` of libpq, as psycopg 2 and 3 report them."""
+_IDLE, ACTIVE, _IN_ERROR = 0, 1, 3
+"""`PQTRANS_IDLE`, `PQTRANS_ACTIVE` and `PQTRANS_INERROR` of libpq."""
 
 
-def _read_status(driver_connection: object) -> int | None:
+def read_status(driver_connection: object) -> int | None:
+    """Returns libpq's state of the transaction; None for another driver than psycopg."""
     return getattr(getattr(driver_connection, "info", None), "transaction_status", None)
 
 
 def is_aborted(driver_connection: object) -> bool | None:
     """Whether PostgreSQL will answer a `COMMIT` with a rollback; None if the driver doesn't say."""
-    return None if (status := _read_status(driver_connection)) is None else status == _IN_ERROR
+    return None if (status := read_status(driver_connection)) is None else status == _IN_ERROR
 
 
 def has_begun(driver_connection: object) -> bool:
     """Whether the driver reports an open transaction, as after a `BEGIN` in autocommit mode."""
     is_open = getattr(driver_connection, "in_transaction", None) is True
-    return is_open or _read_status(driver_connection) not in (None, _IDLE)
+    return is_open or read_status(driver_connection) not in (None, _IDLE)
 
 
 def is_read_only(driver_connection: object) -> bool:
@@ -51,7 +51,7 @@ def is_read_only(driver_connection: object) -> bool:
 
 def read_access_mode(sql: object) -> bool | None:
     """Whether `sql` makes its transaction read-only; None if it leaves that as it is."""
-    if not isinstance(sql, str) or (sql.startswith("SELECT") and "read_only" not in sql):
+    if not isinstance(sql, str) or (sql.startswith(("SELECT", "INSERT")) and "_only" not in sql):
         return None
     modes = _ACCESS_MODE.findall(sql)
     return modes[-1].upper() in ("ONLY", "ON", "TRUE", "YES", "1") if modes else None

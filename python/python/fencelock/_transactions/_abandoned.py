@@ -7,22 +7,23 @@ renewed forever.
 
 import gc
 from contextlib import suppress
-from typing import Final, NoReturn
+from typing import Any, Final, NoReturn
 
 from fencelock import _native
 from fencelock._process import _greenlets
+from fencelock._transactions._callers import Table
 
 LOOK_INTERVAL: Final = 5.0
 """The seconds between two scans (*looks*) of the transactions that keep locks."""
 
-_looks: dict[int, list[int]] = {}
-"""For the id of each transaction that keeps locks, how many looks have found it."""
+_looks: Final[Table[int]] = Table()
+"""For each open transaction that keeps locks, how many looks have found it."""
 
 _started_generation: int | None = None
 
 
-def watch(transaction: object) -> None:
-    """Notes that a transaction keeps locks, until `forget`."""
+def watch(transaction: Any) -> None:  # noqa: ANN401
+    """Notes that a transaction keeps locks, until it ends or is collected."""
     global _started_generation
     if _started_generation != _native.fork_generation():
         _started_generation = _native.fork_generation()
@@ -30,21 +31,14 @@ def watch(transaction: object) -> None:
         # If no thread can be started, rely on Python's automatic garbage collection.
         with suppress(RuntimeError):
             _greenlets.start_daemon(_collect_for_old_transactions, "fencelock-transactions")
-    _looks.setdefault(id(transaction), [0])
-
-
-def forget(transaction: object) -> None:
-    """Notes the end of a transaction."""
-    _looks.pop(id(transaction), None)
+    _looks.add(transaction, 0)
 
 
 def _collect_for_old_transactions() -> NoReturn:
     while True:
         _greenlets.sleep_in_background(LOOK_INTERVAL)
-        is_due = False
-        for looks in _looks.copy().values():
-            looks[0] += 1
-            # A collection is slow, so a transaction causes one only each time that its age doubles.
-            is_due |= looks[0] > 1 and looks[0].bit_count() == 1
-        if is_due:
+        ages = {one.weak: _looks.get(one.weak, 0) + 1 for one in _looks.find_open()}
+        _looks.update(ages)
+        # A collection is slow, so a transaction causes one only each time that its age doubles.
+        if any(age > 1 and age.bit_count() == 1 for age in ages.values()):
             gc.collect()

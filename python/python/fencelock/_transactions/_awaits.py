@@ -9,10 +9,24 @@ transaction keeps, and waits for the lock as usual.
 # ruff: noqa: ANN401
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import partial
+from types import FunctionType
 from typing import Any
+
+
+def unwrap(values: Iterable[object], depth: int) -> Iterator[Any]:
+    """Yields the values, and those that partials and closures among them have bound."""
+    for value in values if depth else ():
+        yield value
+        if isinstance(value, partial):
+            yield from unwrap((value.func, *value.args, *value.keywords.values()), depth - 1)
+        elif isinstance(value, FunctionType):
+            for cell in value.__closure__ or ():
+                # A variable that is not assigned yet has an empty cell.
+                with suppress(ValueError):
+                    yield from unwrap((cell.cell_contents,), depth - 1)
 
 
 def find_chain(task: Any) -> list[Any]:
@@ -39,12 +53,7 @@ def _find_woken(future: Any) -> Iterator[Any]:
             continue
         # Find the future that this callback completes. A `TaskGroup` keeps it in
         # `_on_completed_fut`. `gather` and `wait` pass it as an argument or in a closure.
-        values: list[Any] = [getattr(owner, "_on_completed_fut", None)]
-        values += getattr(callback, "args", ())
-        for cell in getattr(function, "__closure__", None) or ():
-            with suppress(ValueError):
-                values.append(cell.cell_contents)
-        for value in values:
+        for value in unwrap([getattr(owner, "_on_completed_fut", None), callback], 2):
             # Skip tasks: only a task's own wake-up callback resumes it, which is handled above.
             if sys.modules["asyncio"].isfuture(value) and not hasattr(value, "get_coro"):
                 if value is not future and not value.done():

@@ -1,7 +1,5 @@
 """Ends a task's wait for a lock as soon as its own transaction can lend it the lease."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
@@ -26,13 +24,11 @@ class Borrower:
     _retry: asyncio.Handle | None = None
     _cancels_before: int | None = None
 
-    def __init__(
-        self, task: asyncio.Task[Any], lock: Lock, transactions: list[Transaction]
-    ) -> None:
-        """Lists the wait, until `close`."""
+    def __init__(self, task: asyncio.Task[Any], lock: Lock, around: list[Transaction]) -> None:
+        """Lists the wait, until `close`. The task is inside the transactions `around`."""
         self._task = task
         self._lock = lock
-        self._transactions = transactions
+        self._transactions = around
         self._waits = _waiters.by_loop.setdefault(task.get_loop(), {})
         self._waits.setdefault(lock._key, {})[ref(self)] = None
         # Another thread may have released the lease since the task last asked for it.

@@ -4,8 +4,6 @@ Other threads may use a session without inheriting its creator's context, so the
 creator. Likewise, a call in a thread pool records its submitter.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Sequence
@@ -100,7 +98,7 @@ class PoolCall:
 
     def find_submitters_transactions(self) -> list[Transaction]:
         """Returns the open transactions of the submitter, and of the threads that work for it."""
-        around = _find_entered_by(self.submitter.identity, self.around)
+        around = find_entered_by(self.submitter.identity, self.around)
         return [*around, *self.submitter.transactions.find_open()]
 
 
@@ -149,13 +147,13 @@ def find_task(identity: Identity) -> Any:  # noqa: ANN401
     return task if hasattr(task, "done") else None
 
 
-def is_in_task_group(child: object) -> bool:
-    """Whether a task group of anyio has started this task. Like trio, it always awaits the task.
+def is_awaited(child: Any) -> bool:  # noqa: ANN401
+    """Whether a task or pool's call has ended, or a task group of anyio will await it.
 
     Starlette's `call_next` runs the application in such a task, and returns before that commits.
     """
     states = getattr(sys.modules.get("anyio._backends._asyncio"), "_task_states", {})
-    return getattr(states.get(child), "parent_id", None) is not None
+    return child.done() or getattr(states.get(child), "parent_id", None) is not None
 
 
 def find_own() -> Caller | None:
@@ -182,7 +180,8 @@ def _without_ended(entries: Entries) -> Entries:
     return tuple([entry for entry in entries if (one := entry[1]()) and not one.has_ended])
 
 
-def _find_entered_by(user: object, entries: Entries) -> list[Transaction]:
+def find_entered_by(user: object, entries: Entries) -> list[Transaction]:
+    """Returns the open transactions among `entries` that have this user."""
     return [one for each, weak in entries if each == user and (one := weak()) and not one.has_ended]
 
 
@@ -204,5 +203,5 @@ def find_inherited() -> list[Transaction]:
     Either may be the current caller, or a parent whose context it has inherited.
     """
     entries, creator = entered.get(), latest.get()
-    used = _find_entered_by(entries[-1][0], entries) if entries else []
+    used = find_entered_by(entries[-1][0], entries) if entries else []
     return used if creator is None else [*used, *creator.transactions.find_open()]

@@ -13,8 +13,6 @@ A lease is *kept* if a transaction holds it past its release, and *lent* if that
 it from a later acquire.
 """
 
-from __future__ import annotations
-
 import math
 import sys
 import threading
@@ -25,7 +23,14 @@ from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakSet, ref
 
 from fencelock._transactions import _callers
-from fencelock._transactions._callers import Identity, Table, find_task, identify, worker
+from fencelock._transactions._callers import (
+    Identity,
+    Table,
+    find_task,
+    identify,
+    is_awaited,
+    worker,
+)
 
 if TYPE_CHECKING:
     from fencelock._scopes._tracking import CallerId
@@ -42,15 +47,6 @@ clock: Final = count(1)
 
 _in_plain_threads: Final[Table[int]] = Table()
 """The time of each transaction's last use by a thread that is neither a pool's nor the main one."""
-
-older_threads: Final[WeakSet[threading.Thread]] = WeakSet()
-"""The threads that were running when the hooks of SQLAlchemy were installed."""
-
-_unclaimed: Final[Table[int]] = Table()
-"""Like `_in_plain_threads`, for sessions from before the hooks, and threads from after them.
-
-The holder may have created such a session and started the thread, so the session keeps its lock.
-"""
 
 
 class _Holder:
@@ -89,22 +85,16 @@ class _Holder:
             children.add(child)
 
 
-def _is_awaited(child: Any) -> bool:  # noqa: ANN401
-    return child.done() or _callers.is_in_task_group(child)
+type _Acquires = tuple[tuple[ref[_Holder], int], ...]
 
-
-holders: ContextVar[tuple[tuple[ref[_Holder], int], ...]] = ContextVar(
-    "fencelock.holders", default=()
-)
+holders: ContextVar[_Acquires] = ContextVar("fencelock.holders", default=())
 """The holders under whose locks the current context runs: the caller, and its parents.
 
 Each comes with the time of its last acquire that this context has seen.
 """
 
-starters: ContextVar[tuple[tuple[ref[_Holder], int], ...]] = ContextVar(
-    "fencelock.starters", default=()
-)
-"""The `holders` of the caller that has started this plain thread. Only their loans concern it."""
+starters: ContextVar[_Acquires] = ContextVar("fencelock.starters", default=())
+"""The `holders` of the caller that has started this plain thread, which may outlive their locks."""
 
 type Request = tuple[_Holder, int]
 """A holder, and the time of one of its acquires."""
@@ -196,10 +186,8 @@ class Hold:
 
     def has_used(self, transaction: Transaction) -> bool:
         """Whether the holder or a child, also one that still runs, has used this transaction."""
-        if self._request is None:
-            return False
-        holder, acquired = self._request
-        return holder.used.get(transaction.weak, 0) >= acquired
+        request = self._request
+        return request is not None and request[0].used.get(transaction.weak, 0) >= request[1]
 
     def find_reported(self) -> list[Transaction]:
         """Returns the open transactions that the holder or its awaited children have used."""
@@ -207,16 +195,14 @@ class Hold:
             return []
         holder = self._request[0]
         used = filter(self.has_used, holder.used.find_open())
-        return [one for one in used if all(map(_is_awaited, holder.children.get(one.weak, ())))]
+        return [one for one in used if all(map(is_awaited, holder.children.get(one.weak, ())))]
 
     def find_delegated(self) -> list[Transaction]:
         """Returns the transactions that others have used, or whose lease they release."""
         found: list[Transaction] = []
         if self._entered and self._thread != threading.get_ident():
             # Only Django's transactions have a thread's number as their user.
-            found += [
-                one for user, weak in self._entered if user == self._thread and (one := weak())
-            ]
+            found += _callers.find_entered_by(self._thread, self._entered)
         if follows_children:
             if (own := _callers.find_own()) is not None:
                 created = own.transactions.find_open()
@@ -224,15 +210,12 @@ class Hold:
             if (call := worker.call) is not None and call is not self.call:
                 # This call did not acquire the lease, so it releases it on behalf of its submitter.
                 found += call.find_submitters_transactions()
-            if _unclaimed:
-                found += _unclaimed.find_later(self.began)
         return found
 
     def _is_used_for_creator(self, transaction: Transaction) -> bool:
         """Whether a thread, or a task from before the acquire, has used the holder's session."""
-        if transaction.last_use_in_thread > self.began:
-            return True
-        return transaction.last_use > self.began and not self.has_used(transaction)
+        is_unreported = transaction.last_use > self.began and not self.has_used(transaction)
+        return is_unreported or transaction.last_use_in_thread > self.began
 
     def has_changed_hands(self) -> bool:
         """Whether the task or pool's call that acquired the lease has ended.
@@ -270,23 +253,23 @@ RELEASED.began = math.inf
 
 def note_use(transaction: Transaction) -> None:
     """Records that the caller uses a transaction of SQLAlchemy."""
-    user, now = identify(), transaction.note_use()
-    for weak, acquired in holders.get():
-        if (holder := weak()) is not None:
-            holder.note_use(transaction, acquired, user)
+    user, now, around = identify(), transaction.note_use(), holders.get()
     if not isinstance(user, ref):
         transaction.last_use_in_thread = now
         if (call := worker.call) is not None:
             call.used.add(transaction, None)
         elif user.is_secondary:
             _in_plain_threads.add(transaction, now)
-            if transaction.is_older_than_hooks and threading.current_thread() not in older_threads:
-                _unclaimed.add(transaction, now)
+            # The holder that has started this thread may have created a session before the hooks.
+            around += starters.get() if transaction.creator is None else ()
+    for weak, acquired in around:
+        if (holder := weak()) is not None:
+            holder.note_use(transaction, acquired, user)
     _callers.enter(transaction, user)
 
 
 def adopt(transaction: Transaction) -> None:
-    """Notes a transaction whose driver an unknown caller may use under any lock. See `note_freed`."""
+    """Notes that an unknown caller may use a transaction under any lock. See `Hold.note_freed`."""
     _in_plain_threads.add(transaction, sys.maxsize)
     _callers.older.append((None, transaction.weak))
 
@@ -298,10 +281,6 @@ def find_loans() -> Iterator[tuple[str, Owners]]:
     """
     for weak, acquired in (*holders.get(), *starters.get()):
         for owners, names in holder.loans.copy().items() if (holder := weak()) else ():
-            try:
-                first, name = next(iter(names.items()))
-            except StopIteration, RuntimeError:
-                # The holder's thread is releasing the lease at this moment.
-                continue
-            if first <= acquired:
-                yield name, owners
+            # The copy is needed, as the holder's thread may be releasing a lease at this moment.
+            if (first := next(iter(names.copy().items()), None)) and first[0] <= acquired:
+                yield first[1], owners

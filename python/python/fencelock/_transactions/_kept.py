@@ -7,8 +7,6 @@ A transaction *counts* if it may change rows; each hook in `_frameworks` says wh
 *lend* a kept lease is to return it from a later acquire in the same transaction.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
@@ -16,16 +14,10 @@ from typing import TYPE_CHECKING, Any
 from fencelock import _native
 from fencelock._scopes._held_sets import HeldSet
 from fencelock._scopes._tracking import end_scope
-from fencelock._transactions import _callers, _holds, _lenders, _waiters
-from fencelock._transactions._holds import RELEASED, Hold
-from fencelock._transactions._transaction import (
-    MISUSED,
-    PendingJob,
-    PostponedClose,
-    Transaction,
-    keepers,
-)
-from fencelock.errors import AcquireTimeoutError, NotHeldError, WouldDeadlockError
+from fencelock._transactions import _callers, _holds, _lenders, _transaction, _waiters
+from fencelock._transactions._holds import RELEASED
+from fencelock._transactions._transaction import MISUSED, Transaction, keepers
+from fencelock.errors import NotHeldError, WouldDeadlockError
 
 if TYPE_CHECKING:
     from fencelock._api._base import ClientBase, LeaseBase, LockBase
@@ -51,12 +43,11 @@ def find_open() -> list[Transaction]:
 
 def has_locks() -> bool:
     """Whether the caller holds a lock, or one of its transactions keeps one."""
-    if keepers:
-        own = _callers.find_own()
-        transactions = [*_callers.find_entered(), *(own.transactions.find_open() if own else ())]
-        if any(one.native is not None for one in transactions):
-            return True
-    return _holds.is_holder()
+    if not keepers:
+        return _holds.is_holder()
+    own = _callers.find_own()
+    transactions = [*_callers.find_entered(), *(own.transactions.find_open() if own else ())]
+    return bool(_natives(transactions)) or _holds.is_holder()
 
 
 def _find_keepers(lease: LeaseBase, *, is_by_holder: bool = True) -> list[Transaction]:
@@ -180,9 +171,7 @@ def _natives(transactions: Iterable[Transaction]) -> list[_native.Transaction]:
     return [one.native for one in transactions if one.native is not None]
 
 
-def lend[LeaseT: LeaseBase](
-    transactions: list[Transaction], lock: LockBase[LeaseT]
-) -> LeaseT | None:
+def lend[T: LeaseBase](transactions: list[Transaction], lock: LockBase[T]) -> T | None:
     """Returns the kept lease that takes the place of an acquire of `lock`, if there is one.
 
     Raises:
@@ -190,9 +179,7 @@ def lend[LeaseT: LeaseBase](
         LockLostError: The kept lease has ended.
     """
     # A lock with `_others` stands for a set, whose members `lending` has already tried to borrow.
-    if lock._others or not keepers:
-        return None
-    loan = borrow(transactions, lock, None)
+    loan = borrow(transactions, lock, None) if keepers and not lock._others else None
     return None if loan is None else begin_loan(lock, loan)
 
 
@@ -203,9 +190,8 @@ def borrow(transactions: list[Transaction], lock: LockBase[Any], task: object) -
     if own and (kept := _native.Transaction.lend(own, lock._native)) is not None:
         return kept, None
     for lender in _lenders.find_offers(others, lock._key, task) if others else ():
-        if lender.is_committing:
-            continue
-        if (kept := _native.Transaction.lend(_natives([lender]), lock._native)) is not None:
+        offer = [] if lender.is_committing else _natives([lender])
+        if offer and (kept := _native.Transaction.lend(offer, lock._native)) is not None:
             # Record the loan first, and then read `is_committing` again. A concurrent `check` does
             # the reverse, so at least one of the two threads notices the other.
             lender.unproven_loans[id(kept._native)] = kept.name, None
@@ -227,7 +213,7 @@ def begin_loan[LeaseT: LeaseBase](lock: LockBase[LeaseT], loan: Loan) -> LeaseT:
     """Hands a borrowed lease to the caller."""
     kept, lender = loan
     lease = lock._reuse_lease(kept)
-    lease._hold = hold = Hold(None)
+    lease._hold = hold = _holds.Hold(None)
     hold.note_loan(lease.name, lease._owners)
     if lender is None:
         return lease
@@ -278,9 +264,7 @@ def default_timeout(lock: LockBase[Any]) -> float | None:
     return None
 
 
-def add_advice(
-    error: AcquireTimeoutError, transactions: list[Transaction], lock: LockBase[Any]
-) -> None:
+def add_advice(error: Exception, transactions: list[Transaction], lock: LockBase[Any]) -> None:
     """Adds advice about the transactions to the error of a wait."""
     if isinstance(error, WouldDeadlockError):
         return
@@ -288,10 +272,8 @@ def add_advice(
         error.args = (f"{error}{_native.Transaction.timeout_note(_natives(transactions))}",)
     others = (one for each in (lock, *lock._others) for one in _lenders.find_keepers(each._key))
     if any(one.find_owner() is not None and one not in transactions for one in others):
-        error.args = (
-            f"{error}; if this task or thread works in the transaction that keeps the lock, "
-            "run a statement in its session before the acquire",
-        )
+        when = "if this task or thread works in the transaction that keeps the lock"
+        error.args = (f"{error}; {when}, run a statement in its session before the acquire",)
 
 
 def postpone_mark(lease: LeaseBase) -> bool:
@@ -304,7 +286,8 @@ def postpone_mark(lease: LeaseBase) -> bool:
         for one in _callers.find_entered():
             one.note_job(lease._hold.began)
         transactions = [each for one in _find_keepers(lease) for each in one.find_counting()]
-    lease._job = job = PendingJob(lease, len(transactions := _of_this_process(transactions)))
+        transactions = _of_this_process(transactions)
+    lease._job = job = _transaction.PendingJob(lease._native, len(transactions))
     for transaction in transactions:
         transaction.add_job(job)
     return bool(transactions)
@@ -327,7 +310,7 @@ def postpone_close(client: ClientBase, grace: float) -> bool:
     transactions = find_open()
     if not (transactions and client._native.has_leases()):
         return False
-    close = PostponedClose(client, grace, len(transactions))
+    close = _transaction.PostponedClose(client, grace, len(transactions))
     for transaction in transactions:
         transaction.closes.append(close)
     return True

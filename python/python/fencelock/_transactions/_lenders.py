@@ -10,12 +10,7 @@ the lock's heir (see `find_heirs`) or is awaited by that heir. Other callers wai
 
 # ruff: noqa: ANN401
 
-from __future__ import annotations
-
-from collections.abc import Iterable, Iterator
-from contextlib import suppress
-from functools import partial
-from types import FunctionType
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary, ref
 
@@ -73,19 +68,6 @@ def find_keepers(key: LockKey) -> list[Transaction]:
     return [] if (table := keepers.get(key)) is None else table.find_open()
 
 
-def _unwrap(values: Iterable[object], depth: int = _WRAPPER_DEPTH) -> Iterator[object]:
-    """Yields the values, and those that partials and closures among them have bound."""
-    for value in values if depth else ():
-        yield value
-        if isinstance(value, partial):
-            yield from _unwrap((value.func, *value.args, *value.keywords.values()), depth - 1)
-        elif isinstance(value, FunctionType):
-            for cell in value.__closure__ or ():
-                # A variable that is not assigned yet has an empty cell.
-                with suppress(ValueError):
-                    yield from _unwrap((cell.cell_contents,), depth - 1)
-
-
 def find_offers(transactions: list[Transaction], key: LockKey, task: Any) -> Iterator[Transaction]:
     """Yields those of a lock's keepers that offer their lease to `task`, or else to the caller."""
     task = task or _callers.find_task(_callers.identify())
@@ -99,7 +81,7 @@ def find_offers(transactions: list[Transaction], key: LockKey, task: Any) -> Ite
         elif call is not None:
             # An earlier call of this submitter may have left the lock in this thread's session.
             is_in_batch = _task_or_record(call.submitter) in heirs
-            is_given = any(given is owner for given in _unwrap(call.given))
+            is_given = any(given is owner for given in _awaits.unwrap(call.given, _WRAPPER_DEPTH))
             if is_given or (is_in_batch and transaction.is_in_threads_session()):
                 yield transaction
 
@@ -110,7 +92,5 @@ def _is_awaited(heirs: list[Any], task: Any) -> bool:
         return False
     if task is None:
         return heir is _callers.find_own()
-    if heir is heirs[0] and heir is not task:
-        # A task that the last holder has started is outside its transaction.
-        return False
-    return heir in _awaits.find_chain(task)
+    # A task that the last holder has started is outside its transaction.
+    return heir is task or (heir is not heirs[0] and heir in _awaits.find_chain(task))

@@ -4,11 +4,10 @@ Each hook in `_frameworks` has a subclass. It reports the transaction's statemen
 before a commit, and calls `end` after a commit or rollback.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 from weakref import ref
@@ -50,15 +49,13 @@ _FREED: Final = (
 )
 
 
+@dataclass(eq=False, slots=True)
 class PendingJob:
     """A finished job of `once` or `every`, to be marked as done when its transactions commit."""
 
-    __slots__ = ("commits_left", "is_undone", "lease")
-
-    def __init__(self, lease: LeaseBase, commits_left: int) -> None:
-        self.lease = lease._native
-        self.commits_left = commits_left
-        self.is_undone = False
+    lease: _native.Lease
+    commits_left: int
+    is_undone: bool = False
 
     def note_commit(self, wait: Wait) -> None:
         """Counts a commit, and marks the job as done at the last one."""
@@ -68,20 +65,17 @@ class PendingJob:
         try:
             wait(self.lease.mark_done, self.lease.begin_mark_done)
         except FencelockError as error:
-            _events.logger.warning(
-                "a job has committed, but may run again, as it was not marked as done: %s",
-                error,
-                extra=_events.log_extra(self.lease.name),
-            )
+            message = "a job has committed, but may run again, as it was not marked as done: %s"
+            _events.logger.warning(message, error, extra=_events.log_extra(self.lease.name))
 
 
+@dataclass(eq=False)
 class PostponedClose:
     """A client's close, which takes effect once each transaction around it has ended."""
 
-    def __init__(self, client: ClientBase, grace: float, ends_left: int) -> None:
-        self.client = client
-        self.grace = grace
-        self.ends_left = ends_left
+    client: ClientBase
+    grace: float
+    ends_left: int
 
     def note_end(self, wait: Wait | None) -> None:
         """Counts a transaction's end. Without `wait`, the last one closes in the background."""
@@ -99,8 +93,8 @@ class Transaction:
 
     Attributes:
         native: The engine's part, from the first lease that is offered to the transaction.
-        creator: With SQLAlchemy, the caller that has created the session or connection.
-        is_older_than_hooks: Whether this is the first one of a session whose creator is unknown.
+        creator: With SQLAlchemy, the caller that has created the session or connection, unless
+            that is older than the hooks.
         last_use: The `_holds.clock` of its last use by any caller.
         last_use_in_thread: With SQLAlchemy, that of its last use outside a task.
         has_write: Whether a statement may have changed rows.
@@ -114,7 +108,6 @@ class Transaction:
 
     native: _native.Transaction | None = None
     creator: _callers.Caller | None = None
-    is_older_than_hooks = False
     last_use = last_use_in_thread = 0
     has_write = has_ended = is_aborted = is_committing = _has_failed_block = False
     refusal: tuple[str, str] | None = None
@@ -241,13 +234,13 @@ class Transaction:
             try:
                 if self.native is not None:
                     self._unlist()
-                    _release(self.native.end(), wait)
+                    if leases := self.native.end():
+                        _release(leases, wait)
             finally:
                 while self.closes:
                     self.closes.pop().note_end(wait)
 
     def _unlist(self) -> None:
-        _abandoned.forget(self)
         while self._keys:
             if (table := keepers.get(key := self._keys.pop())) is not None:
                 table.pop(self.weak, None)
@@ -257,12 +250,11 @@ class Transaction:
     def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
         # `is_finalizing` is bound as a default argument, as the interpreter's exit may have cleared
         # this module's globals.
-        if self.has_ended or is_finalizing():
-            return
-        self._unlist()
-        self.native = None
-        for close in self.closes:
-            close.note_end(None)
+        if not (self.has_ended or is_finalizing()):
+            self._unlist()
+            self.native = None
+            for close in self.closes:
+                close.note_end(None)
 
 
 def refusal_error(name: str, why: str) -> WouldDeadlockError:
@@ -275,8 +267,6 @@ def _release(leases: list[LeaseBase], wait: Wait) -> None:
 
     This raises no error, as the caller would take it for a failure of the commit.
     """
-    if not leases:
-        return
     held = HeldSet(leases)
     try:
         if warnings := wait(partial(held._native.release, False), held._native.begin_release):
