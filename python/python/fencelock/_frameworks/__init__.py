@@ -79,9 +79,9 @@ class _ImportWatcher:
         if name not in _WATCHED:
             return None
         for finder in sys.meta_path[sys.meta_path.index(self) + 1 :]:
-            if finder is self:  # Two threads have attached at once.
-                continue
-            if hasattr(finder, "find_spec") and (spec := finder.find_spec(name, path, target)):
+            # This finder is listed twice if two threads have attached at once.
+            can_find = finder is not self and hasattr(finder, "find_spec")
+            if can_find and (spec := finder.find_spec(name, path, target)):
                 if hasattr(spec.loader, "exec_module"):
                     spec.loader = _HookingLoader(spec.loader)  # type: ignore[assignment]
                 return spec

@@ -14,7 +14,7 @@ import threading
 from collections.abc import Iterator
 from contextvars import Context, ContextVar
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorDebugWrapper, CursorWrapper
@@ -24,14 +24,12 @@ from fencelock._frameworks import _drivers, _executors, _threads  # noqa: F401
 from fencelock._frameworks._drivers import IS_BUSY, IS_EXPOSED, call_unexposed
 from fencelock._frameworks._statements import is_aborted, is_read_only, is_write, read_access_mode
 from fencelock._frameworks._wrapping import install
+from fencelock._process._leases import LockKey
 from fencelock._scopes._commits import before_commit, note_transaction
 from fencelock._scopes._tracking import is_in_event_loop
 from fencelock._transactions import _callers, _kept
 from fencelock._transactions._holds import clock, find_loans
 from fencelock._transactions._transaction import RIVAL, Transaction, keepers, refusal_error
-
-if TYPE_CHECKING:
-    from fencelock._process._leases import LockKey
 
 _RECORD: Final = "_fencelock_transaction"
 """The attribute of a connection that has its `_DjangoTransaction`."""
@@ -168,9 +166,8 @@ def _check(connection: Any) -> None:
 
 def _end(connection: Any, *, has_committed: bool) -> None:
     note_transaction(connection, is_open=False)
-    transaction = vars(connection).pop(_RECORD, None)
     vars(connection)[_COMMITTED] = None
-    if transaction is None:
+    if (transaction := vars(connection).pop(_RECORD, None)) is None:
         return
     if has_committed and transaction.hooks:
         vars(connection)[_COMMITTED] = transaction
@@ -298,9 +295,6 @@ def _get_driver_cursor(cursor: Any) -> Any:
 
 def _get_from_driver_cursor(method: Any, cursor: Any, name: str) -> Any:
     """Counts a fetch as a use. Other attributes, such as psycopg's `copy`, expose the driver."""
-    # `copy.copy` looks attributes up before it has set any.
-    if "db" not in vars(cursor):
-        raise AttributeError(name)
     if name not in _RESULTS:
         return method(cursor, name)
     if (transaction := vars(cursor.db).get(_RECORD)) is not None:

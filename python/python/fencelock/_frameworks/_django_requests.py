@@ -10,14 +10,5 @@ from django.core.signals import request_finished, request_started
 
 from fencelock._scopes import _work
 
-
-def _begin(**_signal: object) -> None:
-    _work.begin_request()
-
-
-def _end(**_signal: object) -> None:
-    _work.end_request()
-
-
-request_started.connect(_begin)
-request_finished.connect(_end)
+request_started.connect(lambda **_signal: _work.begin_request(), weak=False)
+request_finished.connect(lambda **_signal: _work.end_request(), weak=False)

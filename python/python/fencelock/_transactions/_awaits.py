@@ -31,11 +31,10 @@ def unwrap(values: Iterable[object], depth: int) -> Iterator[Any]:
 
 def find_chain(task: Any) -> list[Any]:
     """Returns the task, the task that awaits it, the task that awaits that one, and so on."""
-    task_class = sys.modules["asyncio"].Task
     chain, seen, future = [], set(), task
     while future is not None and future not in seen:
         seen.add(future)
-        if future is task or isinstance(future, task_class):
+        if future is task or isinstance(future, sys.modules["asyncio"].Task):
             chain.append(future)
         future = next(_find_woken(future), None)
     return chain

@@ -1,5 +1,7 @@
 """Ends a task's wait for a lock as soon as its own transaction can lend it the lease."""
 
+from __future__ import annotations
+
 import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final

@@ -4,6 +4,8 @@ Other threads may use a session without inheriting its creator's context, so the
 creator. Likewise, a call in a thread pool records its submitter.
 """
 
+from __future__ import annotations
+
 import sys
 import threading
 from collections.abc import Sequence

@@ -13,6 +13,8 @@ A lease is *kept* if a transaction holds it past its release, and *lent* if that
 it from a later acquire.
 """
 
+from __future__ import annotations
+
 import math
 import sys
 import threading
@@ -227,8 +229,7 @@ class Hold:
             return False
         if isinstance(caller := self._request[0].caller, ref) and caller() is None:
             return True
-        acquirer = find_task(caller) or self.call
-        return acquirer is not None and acquirer.done()
+        return (acquirer := find_task(caller) or self.call) is not None and acquirer.done()
 
     def note_freed(self, name: str, keepers: list[Transaction]) -> None:
         """Notes the transactions that plain threads have used in this hold, but that don't keep it.

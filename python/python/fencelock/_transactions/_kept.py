@@ -7,6 +7,8 @@ A transaction *counts* if it may change rows; each hook in `_frameworks` says wh
 *lend* a kept lease is to return it from a later acquire in the same transaction.
 """
 
+from __future__ import annotations
+
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
@@ -295,11 +297,9 @@ def postpone_mark(lease: LeaseBase) -> bool:
 
 def is_job_done(lease: LeaseBase) -> bool:
     """Whether the job of this lease is done, or will be when its transactions commit."""
-    if (job := lease._job) is None:
-        return lease._native.is_done
-    if not job.is_undone:
+    if (job := lease._job) is not None and not job.is_undone:
         _excuse_loan(lease)
-    return not job.is_undone
+    return lease._native.is_done if job is None else not job.is_undone
 
 
 def postpone_close(client: ClientBase, grace: float) -> bool:

@@ -11,14 +11,12 @@ the lock's heir (see `find_heirs`) or is awaited by that heir. Other callers wai
 # ruff: noqa: ANN401
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from weakref import WeakKeyDictionary, ref
 
+from fencelock._process._leases import LockKey
 from fencelock._transactions import _awaits, _callers, _waiters
 from fencelock._transactions._transaction import Transaction, keepers
-
-if TYPE_CHECKING:
-    from fencelock._process._leases import LockKey
 
 _WRAPPER_DEPTH: Final = 4
 """How many nested partials and closures may lie between a pool's call and its session."""
@@ -88,9 +86,8 @@ def find_offers(transactions: list[Transaction], key: LockKey, task: Any) -> Ite
 
 def _is_awaited(heirs: list[Any], task: Any) -> bool:
     """Whether a lock's heir is this task or the calling thread, or awaits the task."""
-    if (heir := next((one for one in heirs if one is not None and not one.done()), None)) is None:
-        return False
-    if task is None:
-        return heir is _callers.find_own()
+    heir = next((one for one in heirs if one is not None and not one.done()), None)
+    if heir is None or task is None:
+        return heir is not None and heir is _callers.find_own()
     # A task that the last holder has started is outside its transaction.
     return heir is task or (heir is not heirs[0] and heir in _awaits.find_chain(task))

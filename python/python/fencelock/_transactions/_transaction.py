@@ -4,6 +4,8 @@ Each hook in `_frameworks` has a subclass. It reports the transaction's statemen
 before a commit, and calls `end` after a commit or rollback.
 """
 
+from __future__ import annotations
+
 import re
 import sys
 from collections.abc import Callable

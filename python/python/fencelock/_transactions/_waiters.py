@@ -4,6 +4,8 @@ If two tasks acquire one lock in one transaction, the second waits at the server
 release never reaches the server, as the transaction keeps the lease.
 """
 
+from __future__ import annotations
+
 from contextlib import suppress
 from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary, ref
