@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 _HOOKS: Final = {
     "_django": {"django.db.backends.base.base"},
     "_django_requests": {"django.core.signals"},
-    "_django_sqlite": {"django.db.backends.sqlite3.features"},
+    "_django_sqlite": {"django.db.backends.sqlite3.base"},
     "_sqlalchemy": {"sqlalchemy"},
     "_sqlalchemy_orm": {"sqlalchemy.orm"},
     "_anyio": {"anyio.to_thread", "sqlalchemy"},

@@ -6,7 +6,7 @@ Importing this module installs the hook.
 # Django comes without types.
 # mypy: disable-error-code="import-untyped"
 
-from django.db.backends.sqlite3.features import DatabaseFeatures
+from django.db.backends.sqlite3.base import DatabaseFeatures
 
 from fencelock._frameworks._drivers import call_unexposed
 
