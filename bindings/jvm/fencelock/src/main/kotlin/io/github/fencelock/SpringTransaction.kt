@@ -82,7 +82,7 @@ internal class SpringTransaction private constructor(
             if (isOfHooks) it.endWhenCommitted(::isReset)
         }
 
-    /** Whether a write can wait for the commit. Only such a transaction keeps locks. */
+    /** Whether a write can wait for the commit. Any other transaction keeps only the locks that cover hooks. */
     val defersWrites: Boolean
         get() = !isReadOnly &&
             (resource?.let(::listOf) ?: activeResources()).let { it.isEmpty() || !it.all(::autocommits) }
@@ -116,15 +116,15 @@ internal class SpringTransaction private constructor(
 
     /** Returns what has to keep a lease that is released inside this transaction. */
     fun keepersOf(lease: Lease): List<Transaction> {
-        if (!defersWrites) return emptyList()
         val hasHooks = isCurrent && TransactionSynchronizationManager.isSynchronizationActive()
-        return listOfNotNull(kept, if (hasHooks) coveredHooks.keeperOf(lease.name) else null)
+        val forHooks = if (hasHooks) coveredHooks.keeperOf(lease.name) else null
+        return if (defersWrites || forHooks != null) listOfNotNull(kept, forHooks) else emptyList()
     }
 
     /** Notes that the block of these leases has thrown, after their release. */
     fun noteFailure(leases: List<Lease>) {
         val keeper = keptIfAny?.takeIf { kept -> leases.any { kept.leases.containsKey(it.handle) } } ?: return
-        keeper.noteFailure { listOfNotNull(keeper, coveredHooks.kept) }
+        keeper.noteFailure { coveredHooks.keepers + keeper }
     }
 
     /**
@@ -169,15 +169,15 @@ internal class SpringTransaction private constructor(
     fun close(isCommitted: Boolean) {
         stack.remove(this)
         finish(isCommitted)
-        if (isReported) listOfNotNull(coveredHooks.kept, keeperOfOwnLease).forEach { it.end(isCommitted) }
+        if (isReported) (coveredHooks.keepers + listOfNotNull(keeperOfOwnLease)).forEach { it.end(isCommitted) }
     }
 
     private fun finish(isCommitted: Boolean) {
-        val forHooks = coveredHooks.kept
-        if (isCommitted && !isOver) forHooks?.lendToHooks()
+        val forHooks = coveredHooks.keepers
+        if (isCommitted && !isOver) forHooks.forEach(Transaction::lendToHooks)
         isOver = true
-        if (!isCommitted) forHooks?.end(isCommitted = false)
-        keptIfAny?.end(isCommitted, successor = forHooks)
+        if (!isCommitted) forHooks.forEach { it.end(isCommitted = false) }
+        keptIfAny?.end(isCommitted, successors = forHooks)
     }
 
     private fun isReset() = holderOfHooks?.let(::isActive) == false

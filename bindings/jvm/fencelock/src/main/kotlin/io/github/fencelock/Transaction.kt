@@ -98,9 +98,9 @@ internal class Transaction {
 
     /**
      * Marks the jobs as done after a commit, and releases the leases. A second call only awaits the first. The
-     * postponed actions wait for the `successor`, if that has not ended.
+     * postponed actions wait for the `successors` that have not ended.
      */
-    fun end(isCommitted: Boolean, successor: Transaction? = null): Unit = ending.withLock {
+    fun end(isCommitted: Boolean, successors: List<Transaction> = emptyList()): Unit = ending.withLock {
         if (!unended.remove(this)) return
         jobs.forEach { if (isCommitted) loggingFailure("record a job as done", it::commit) else it.undo() }
         val free = endTransaction(number).mapNotNull(leases::get).filter { it.handle != 0L }
@@ -112,7 +112,7 @@ internal class Transaction {
                 set.singleOrNull()?.releaseAfterTransaction() ?: Leases(set).releaseAfterTransaction()
             }
         }
-        if (successor != null && successor in unended) return postponed.forEach(successor::postpone)
+        successors.find { it in unended }?.let { return postponed.forEach(it::postpone) }
         postponed.forEach { loggingFailure("finish a postponed call", it) }
         lendingToHooks()
     }

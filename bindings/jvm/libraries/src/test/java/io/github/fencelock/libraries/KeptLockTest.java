@@ -392,6 +392,37 @@ class KeptLockTest {
     assertThat(seen).containsExactly(List.of("a"), List.of("a"), List.of());
   }
 
+  @ParameterizedTest
+  @CsvSource({"true, true", "true, false", "false, true", "false, false"})
+  void aReadOnlyTransactionKeepsOnlyTheLocksThatCoverHooks(boolean isReported, boolean isListener) {
+    List<List<String>> seen = new ArrayList<>();
+    Consumer<Runnable> register = isListener ? context::publishEvent : KeptLockTest::afterCommit;
+    var template =
+        new TransactionTemplate(isReported ? context.getBean("shop", PlatformTransactionManager.class) : newManager());
+    template.setReadOnly(true);
+    template.executeWithoutResult(status -> {
+      methods.around(() -> register.accept(() -> seen.add(taken())));
+      Stream.of("a", "b").forEach(methods::plain);
+      register.accept(() -> seen.add(taken()));
+    });
+    assertThat(seen).containsExactly(List.of("a"), List.of());
+  }
+
+  @ParameterizedTest
+  @CsvSource({"true", "false"})
+  void eachLockIsFreeAfterItsOwnHooks(boolean isListener) {
+    List<List<String>> seen = new ArrayList<>();
+    Consumer<Runnable> register = isListener ? context::publishEvent : KeptLockTest::afterCommit;
+    Runnable work = () -> register.accept(() -> seen.add(taken()));
+    in("shop", status -> {
+      methods.around(work);
+      work.run();
+      methods.nested(work);
+      work.run();
+    });
+    assertThat(seen).containsExactly(List.of("a", "nested"), List.of("nested"), List.of("nested"), List.of());
+  }
+
   @Test
   void aCoveringLockIsFreeAfterARollbackOrAFailedHook() {
     List<List<String>> seen = new ArrayList<>();

@@ -17,8 +17,9 @@ import java.lang.annotation.Target;
  * io.github.fencelock.WouldDeadlockException}.
  *
  * <p>If the method runs in its caller's transaction, the lock is held until that one ends, and until
- * the hooks and listeners have run that the method has registered. A read-only transaction, {@code
- * REQUIRES_NEW} and {@code NOT_SUPPORTED} avoid that. If the suspended transaction already keeps
+ * the hooks and listeners have run that the method has registered. A read-only transaction keeps it
+ * only if there are such hooks. {@code REQUIRES_NEW} and {@code NOT_SUPPORTED} free it when the
+ * method returns. If the suspended transaction already keeps
  * the lock, the call throws a {@link io.github.fencelock.WouldDeadlockException}.
  * After a loss of the lease, these transactions
  * roll back, and so does each that begins in the method. A thread that holds the lock by this
