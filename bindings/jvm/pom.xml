@@ -94,6 +94,8 @@
             <arg>-Xjdk-release=${maven.compiler.release}</arg>
             <!-- The compiler calls an older API version deprecated. -->
             <arg>-Xsuppress-version-warnings</arg>
+            <!-- Hibernate's classes carry these annotations also on results that can be null. -->
+            <arg>-Xnullability-annotations=@org.checkerframework.checker.nullness.qual:ignore</arg>
             <arg>-Werror</arg>
           </args>
         </configuration>

@@ -164,6 +164,9 @@ public class Lease internal constructor(
      * [LockLostException], even if the work was done. Any other failure of the release is only logged, as an
      * exception could make the caller repeat the work. With [Lock.confirmRelease] off, the call does not wait for the
      * server.
+     *
+     * The call can't tell whether its `try` block has failed. So a transaction that keeps the lease renews it until it
+     * ends, even if it stays idle after such a failure.
      */
     override fun close(): Unit = closeIn(joinedTransactions())
 

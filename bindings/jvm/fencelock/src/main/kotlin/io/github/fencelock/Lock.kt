@@ -125,8 +125,8 @@ public class Lock private constructor(
 
     /**
      * Whether a lease that is released inside a transaction of Spring stays held until that transaction ends. Default
-     * true. Turn it off for a lock that protects no rows. A read-only transaction keeps no lease. Hooks and listeners
-     * that were registered under the lock still run under it.
+     * true. Turn it off for a lock that protects no rows. Hooks and listeners that were registered under the lock still
+     * run under it. A read-only transaction keeps a lease only for those.
      *
      * With it, the same transaction gets the same lease again, and its commit fails with a [LockLostException] if the
      * lease has ended. [maxHold] and an unrenewed TTL end it no sooner than a minute after its release. A request that
@@ -137,11 +137,18 @@ public class Lock private constructor(
      * The writes of an `afterCommit` hook or a transactional listener commit when Spring resets the JDBC connection.
      * So a lock that is released there stays held until a few milliseconds after that.
      *
-     * With Spring Boot's `open-in-view`, an acquire reads the row of each entity that the request has loaded before
-     * its present transaction, and refreshes the entity if the row has changed and has no `@Version`. It throws an
-     * `OptimisticLockingFailureException` if that could discard the request's own changes.
+     * If Hibernate's session has loaded an entity before the acquire, as with `open-in-view`, its first `find` under
+     * the lock reads the row again, and sets the updatable properties that have changed there and not in the program.
+     * That is unsafe if the entity is read-only, if its optimistic lock has changed, or if the changed value is
+     * mutable, as is an embedded object that is no record. Unless the program refreshes the entity, the commit then
+     * throws an `OptimisticLockingFailureException`. Outside a transaction, the `find` throws it.
      *
-     * fencelock sees the transactions of the calling thread, and no reactive ones.
+     * `getReference` updates an entity, too, as does a JPQL or criteria query in a transaction if the session has at
+     * most 20 older entities of its tables. Neither is ever refused, so where an update is unsafe, the entity stays
+     * stale. So do loaded collections, embedded objects that contain one, references by a composite key, and entities
+     * that have an `@Any` or are only reached through others.
+     *
+     * fencelock sees the transactions of the releasing thread, and no reactive ones.
      */
     public fun untilCommit(keep: Boolean): Lock = with { copy(untilCommit = keep) }
 
@@ -369,10 +376,9 @@ public class Lock private constructor(
     ): Lease {
         val inside = beginInTransactions(listOf(this), timeout, bound)
         inside?.lent?.single()?.let { return it }
-        val thread = Thread.currentThread()
+        val views = viewsBefore(this)
         val lease = if (inside == null) request(timeout) else inside.givingBackOnFailure { request(inside.timeout) }
-        // A coroutine may have resumed on another thread, which must not use the first one's session.
-        if (Thread.currentThread() === thread) refreshEntities(this, listOf(lease), bound)
+        views.forEach { it.noteGrant(lease) }
         return lease
     }
 
@@ -431,6 +437,7 @@ public class Lock private constructor(
             return CompletableFuture.failedFuture(refused)
         }
         inside?.lent?.single()?.let { return CompletableFuture.completedFuture(it) }
+        val views = viewsBefore(this, isAsync = true)
         val pending = beginAcquire(inside?.timeout ?: timeout, false)
         val site = CallSite()
         val future = CompletableFuture<Lease>()
@@ -442,6 +449,7 @@ public class Lock private constructor(
                 future.completeExceptionally(site.addTo(inside?.explain(outcome.failure) ?: outcome.failure))
             } else {
                 val lease = toLease(pending)
+                views.forEach { it.noteGrant(lease) }
                 if (!future.complete(lease)) lease.releaseNoWait()
             }
         }, callbackPool)

@@ -72,8 +72,11 @@ public class Locks internal constructor(given: List<Lock>) {
      * gets the first of those locks, combined with the rest, and the timeout in ms.
      */
     private inline fun borrowOr(timeout: Long, request: (Lock, Long) -> Lease): Leases {
+        val views = locks.find { it.followsTransactions }?.let { viewsBefore(it) }.orEmpty()
         val leases = borrowOrRequest(timeout, request)
-        locks.find { it.followsTransactions }?.let { refreshEntities(it, leases, joinedTransactions()) }
+        for (view in views) {
+            leases.filterIndexed { index, _ -> locks[index].followsTransactions }.forEach(view::noteGrant)
+        }
         return leases
     }
 

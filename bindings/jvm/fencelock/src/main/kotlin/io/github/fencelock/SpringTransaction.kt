@@ -1,10 +1,11 @@
 package io.github.fencelock
 
+import io.github.fencelock.clients.call
 import io.github.fencelock.clients.callIfPresent
+import io.github.fencelock.clients.isA
 import org.springframework.core.Ordered
 import org.springframework.core.PriorityOrdered
 import org.springframework.transaction.TransactionStatus
-import org.springframework.transaction.support.ResourceHolderSupport
 import org.springframework.transaction.support.ResourceTransactionManager
 import org.springframework.transaction.support.TransactionSynchronization
 import org.springframework.transaction.support.TransactionSynchronizationManager
@@ -40,9 +41,6 @@ internal class SpringTransaction private constructor(
     /** A container's transaction may write even if the method that has joined it is read-only. */
     private val isReadOnly =
         status?.isReadOnly ?: (!mayBeOfContainer && TransactionSynchronizationManager.isCurrentTransactionReadOnly())
-
-    /** The entities that the transaction's session had at its begin. */
-    private val inheritedEntities = ViewEntities.of(resource)
 
     private val coveredHooks = CoveredHooks()
 
@@ -330,17 +328,11 @@ internal class SpringTransaction private constructor(
         @JvmStatic
         fun of(status: TransactionStatus): SpringTransaction? = stacks.get().firstOrNull { it.status === status }
 
-        /** Brings the entities up to date that work in the `joined` transactions would find from before their begin. */
-        fun refreshViews(lockName: String, joined: List<SpringTransaction>) {
-            joined.forEach { it.inheritedEntities?.refreshStale(lockName) }
-            val isInTransaction = TransactionSynchronizationManager.isActualTransactionActive()
-            for (holder in TransactionSynchronizationManager.getResourceMap().values.toList()) {
-                // Under JTA, a session's holder is only synchronized with its transaction, and never active.
-                val isJoined =
-                    isInTransaction && (holder as? ResourceHolderSupport)?.isSynchronizedWithTransaction == true
-                if (!isJoined && !isActive(holder)) ViewEntities.of(holder)?.refreshStale(lockName)
-            }
-        }
+        /** Returns this thread's open sessions of JPA, as their provider's own objects. */
+        fun sessions(): List<Any> = TransactionSynchronizationManager.getResourceMap().values
+            .filter { it.isA("org.springframework.orm.jpa.EntityManagerHolder") }
+            .mapNotNull { it.call("getEntityManager") }
+            .mapNotNull { if (it.call("isOpen") == true) it.call("getDelegate") else null }
 
         private fun isSpringInTransaction() = TransactionSynchronizationManager.isActualTransactionActive() &&
             TransactionSynchronizationManager.isSynchronizationActive()
@@ -372,24 +364,23 @@ private fun postgresState(holder: Any): String? = runCatching {
     connection.unwrap(driverType).callIfPresent("getTransactionState").toString()
 }.getOrNull()
 
-private val hasSpring = runCatching {
-    val name = "org.springframework.transaction.support.TransactionSynchronizationManager"
-    Class.forName(name, false, Lease::class.java.classLoader)
-}.isSuccess
+private fun hasClass(name: String) = runCatching { Class.forName(name, false, Lease::class.java.classLoader) }.isSuccess
+
+private val hasSpring = hasClass("org.springframework.transaction.support.TransactionSynchronizationManager")
+
+/** Whether Hibernate 6 or later is there, besides Spring. */
+private val hasHibernate = hasSpring && hasClass("org.hibernate.metamodel.MappingMetamodel")
 
 /** As [SpringTransaction.all], but returns an empty list if spring-tx is not on the class path. */
 internal fun allTransactions(): List<SpringTransaction> = if (hasSpring) SpringTransaction.all() else emptyList()
 
 /**
- * Lets work under these new leases find current entities: see [ViewEntities]. If that fails, the leases are given up.
+ * Returns this thread's sessions that have to learn of the lock's grant. Call it before the wait, after which a
+ * coroutine may be on another thread. With `isAsync`, the thread can load entities during the wait.
  */
-internal fun refreshEntities(lock: Lock, leases: List<Lease>, joined: List<SpringTransaction>) {
-    try {
-        if (hasSpring && lock.followsTransactions) SpringTransaction.refreshViews(lock.name, joined)
-    } catch (failure: Throwable) {
-        leases.forEach(Lease::giveBack)
-        throw failure
-    }
+internal fun viewsBefore(lock: Lock, isAsync: Boolean = false): List<ViewEntities> {
+    if (!hasHibernate || !lock.followsTransactions) return emptyList()
+    return SpringTransaction.sessions().mapNotNull { ViewEntities.of(it, isAsync) }
 }
 
 /** Runs a block that ends by releasing these leases. If it throws, the transactions that keep them learn of that. */

@@ -211,7 +211,10 @@ public class ThreadLock internal constructor(
         val hold = if (expiry == null || keeper != null) LeaseHold(lease) else ExpiringHold(lease)
         memoryBarrier.get()
         holds.add(client, name, hold)
-        if (expiry != null) keeper?.kept?.postpone { leaveToServer(hold, lease, expiry) }
+        if (expiry == null) return hold
+        // A hold with a lease time outlasts its `Lease`.
+        viewsBefore(lock).forEach { it.noteGrant(name) { holds.find(client, name)?.isHeld == true } }
+        keeper?.kept?.postpone { leaveToServer(hold, lease, expiry) }
         return hold
     }
 

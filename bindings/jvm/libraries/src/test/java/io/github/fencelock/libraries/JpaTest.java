@@ -2,27 +2,45 @@ package io.github.fencelock.libraries;
 
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
-import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 
 import io.github.fencelock.Client;
 import io.github.fencelock.LockLostException;
 import io.github.fencelock.spring.boot.FencelockAutoConfiguration;
+import jakarta.persistence.CascadeType;
+import jakarta.persistence.Column;
+import jakarta.persistence.ElementCollection;
+import jakarta.persistence.Embeddable;
 import jakarta.persistence.Entity;
 import jakarta.persistence.EntityManager;
 import jakarta.persistence.EntityManagerFactory;
 import jakarta.persistence.Id;
+import jakarta.persistence.JoinColumn;
 import jakarta.persistence.ManyToOne;
-import jakarta.persistence.OptimisticLockException;
-import jakarta.persistence.PostLoad;
+import jakarta.persistence.OneToOne;
 import jakarta.persistence.PostPersist;
 import jakarta.persistence.Transient;
 import jakarta.persistence.Version;
+import java.math.BigDecimal;
+import java.time.Instant;
+import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.UUID;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Lock;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
+import org.hibernate.SessionFactory;
+import org.hibernate.annotations.Any;
+import org.hibernate.annotations.AnyDiscriminatorValue;
+import org.hibernate.annotations.AnyKeyJavaClass;
+import org.hibernate.annotations.DynamicUpdate;
+import org.hibernate.annotations.OptimisticLockType;
+import org.hibernate.annotations.OptimisticLocking;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
 import org.springframework.context.annotation.Bean;
@@ -30,6 +48,7 @@ import org.springframework.dao.OptimisticLockingFailureException;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DelegatingDataSource;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
+import org.springframework.orm.ObjectOptimisticLockingFailureException;
 import org.springframework.orm.jpa.EntityManagerHolder;
 import org.springframework.orm.jpa.JpaTransactionManager;
 import org.springframework.orm.jpa.LocalContainerEntityManagerFactoryBean;
@@ -56,19 +75,51 @@ class JpaTest {
   static class Account {
     @Id int id;
     int balance;
+    String note;
+    Terms terms;
+    Limit limit;
     @ManyToOne Seat seat;
-    @Transient int loads;
-
-    @PostLoad
-    void loaded() {
-      loads++;
-    }
+    @OneToOne(cascade = CascadeType.ALL) Ledger ledger;
+    @ElementCollection Set<String> tags;
   }
+
+  @Embeddable
+  static class Terms {
+    String city;
+    @Column(precision = 9, scale = 2) BigDecimal fee;
+    Instant since;
+    @ManyToOne Seat reserved;
+  }
+
+  @Embeddable
+  record Limit(Integer daily, String currency) {}
 
   @Entity(name = "Ledger")
   static class Ledger {
     @Id int id;
+    @OneToOne(mappedBy = "ledger") Account account;
+    int total;
     @Version int version;
+  }
+
+  @Entity(name = "Stock")
+  @DynamicUpdate
+  @OptimisticLocking(type = OptimisticLockType.ALL)
+  static class Stock {
+    @Id int id;
+    int total;
+  }
+
+  @Entity(name = "Remark")
+  static class Remark {
+    @Id int id;
+
+    @Any
+    @AnyKeyJavaClass(Integer.class)
+    @AnyDiscriminatorValue(discriminator = "seat", entity = Seat.class)
+    @Column(name = "kind")
+    @JoinColumn(name = "subject")
+    Object subject;
   }
 
   static class Jpa {
@@ -77,8 +128,9 @@ class JpaTest {
       var factory = new LocalContainerEntityManagerFactoryBean();
       factory.setDataSource(new DriverManagerDataSource("jdbc:h2:mem:" + UUID.randomUUID() + ";DB_CLOSE_DELAY=-1"));
       factory.setJpaVendorAdapter(new HibernateJpaVendorAdapter());
-      factory.setManagedTypes(
-          PersistenceManagedTypes.of(Seat.class.getName(), Account.class.getName(), Ledger.class.getName()));
+      var types =
+          Stream.of(Seat.class, Account.class, Terms.class, Limit.class, Ledger.class, Stock.class, Remark.class);
+      factory.setManagedTypes(PersistenceManagedTypes.of(types.map(Class::getName).toArray(String[]::new)));
       factory.setJpaPropertyMap(Map.of("hibernate.hbm2ddl.auto", "create"));
       return factory;
     }
@@ -125,6 +177,31 @@ class JpaTest {
         throw new AssertionError(interrupted);
       }
     }
+
+    void commit(Runnable work) {
+      transaction.executeWithoutResult(status -> work.run());
+    }
+
+    void commitLocked(Runnable work) {
+      locked(() -> commit(work));
+    }
+
+    void depositElsewhere() {
+      other.execute("UPDATE Account SET balance = balance + 10");
+    }
+
+    /** Returns these columns of the first account's row. */
+    List<Object> stored(String columns) {
+      return List.copyOf(other.queryForMap("SELECT " + columns + " FROM Account WHERE id = 1").values());
+    }
+
+    long statementsOf(Runnable work) {
+      var statistics = entities.getEntityManagerFactory().unwrap(SessionFactory.class).getStatistics();
+      statistics.setStatisticsEnabled(true);
+      statistics.clear();
+      work.run();
+      return statistics.getPrepareStatementCount();
+    }
   }
 
   private static void inRequest(Consumer<Request> work) {
@@ -133,8 +210,12 @@ class JpaTest {
           var manager = context.getBean(JpaTransactionManager.class);
           var factory = context.getBean(EntityManagerFactory.class);
           var other = new JdbcTemplate(new DelegatingDataSource(manager.getDataSource()));
-          other.execute("INSERT INTO Seat VALUES (0); INSERT INTO Ledger VALUES (1, 0);"
-              + "INSERT INTO Account (id, balance, seat_id) VALUES (1, 0, 0), (2, 0, 0), (3, 0, NULL)");
+          other.execute("""
+              INSERT INTO Seat VALUES (0), (1);
+              INSERT INTO Stock (id, total) VALUES (1, 0);
+              INSERT INTO Ledger (id, total, version) VALUES (1, 0, 0);
+              INSERT INTO Account (id, balance, seat_id, city, reserved_id, ledger_id) VALUES (1, 0, 0, 'Bern', 0, 1);
+              INSERT INTO Account (id, balance) VALUES (2, 0), (3, 0)""");
           try (EntityManager view = factory.createEntityManager()) {
             TransactionSynchronizationManager.bindResource(factory, new EntityManagerHolder(view));
             work.accept(new Request(view, new TransactionTemplate(manager), context.getBean(Client.class), other));
@@ -147,39 +228,181 @@ class JpaTest {
   @Test
   void aFindUnderTheLockReturnsCurrentData() {
     inRequest(request -> {
-      Account unchanged = request.find(2);
       Stream.of(1, 3).forEach(request::find);
-      unchanged.balance = 7;
-      request.other.execute("UPDATE Account SET balance = 10 WHERE id = 1; DELETE FROM Account WHERE id = 3");
-      request.locked(() -> request.transaction.executeWithoutResult(status -> request.find(1).balance++));
-      assertThat(request.find(3)).isNull();
-      request.other.execute("UPDATE Account SET balance = balance + 10 WHERE id = 1");
-      request.transaction.executeWithoutResult(status -> request.locked(() -> request.find(1).balance++));
-      assertThat(request.other.queryForList("SELECT balance FROM Account ORDER BY id", Integer.class))
-          .as("[broken promise] a lost update").containsExactly(22, 7);
-      assertThat(unchanged.loads).isOne();
+      request.other.execute("UPDATE Account SET balance = 10, seat_id = 1, daily = 5");
+      request.other.execute("DELETE FROM Account WHERE id = 3");
+      request.commitLocked(() -> {
+        request.find(1).balance++;
+        assertThat(request.find(1).seat).isSameAs(request.entities.find(Seat.class, 1));
+        assertThat(request.find(1).limit).isEqualTo(new Limit(5, null));
+        assertThat(request.find(3)).isNull();
+      });
+      request.depositElsewhere();
+      request.commit(() -> request.locked(() -> request.find(1).balance++));
+      assertThat(request.stored("balance, seat_id")).as("[broken promise] a lost update").containsExactly(22, 1);
     });
   }
 
   @Test
-  void aStaleEntityWithAChangeOfItsOwnIsRefused() {
+  void aQueryAndAReferenceReturnCurrentData() {
     inRequest(request -> {
-      request.find(1).balance++;
-      request.other.execute("UPDATE Account SET balance = 10");
-      assertThatThrownBy(() -> request.locked(() -> {})).isInstanceOf(OptimisticLockingFailureException.class)
-          .hasMessageContaining("open-in-view");
-      await().atMost(Redis.HANG_LIMIT).until(() -> request.client.list().isEmpty());
+      request.find(1);
+      request.depositElsewhere();
+      request.commitLocked(
+          () -> request.entities.createQuery("from Account where id = 1", Account.class).getSingleResult().balance++);
+      request.depositElsewhere();
+      request.commitLocked(() -> request.entities.getReference(Account.class, 1).balance++);
+      assertThat(request.stored("balance")).containsExactly(22);
+    });
+  }
+
+  @Test
+  void anEntityOfTheCallersTransactionIsCurrentToo() {
+    inRequest(request -> {
+      request.commit(() -> {
+        request.find(1);
+        request.depositElsewhere();
+        request.locked(() -> request.find(1).balance++);
+      });
+      assertThat(request.stored("balance")).containsExactly(11);
+    });
+  }
+
+  @Test
+  void everyKindOfAcquireMakesAFindCurrent() {
+    inRequest(request -> {
+      var lock = request.client.lock("account");
+      var holder = lock.acquireAsync().join();
+      var waiting = lock.acquireAsync();
+      request.find(1);
+      request.depositElsewhere();
+      holder.close();
+      try (var _ = waiting.join()) {
+        assertThat(request.find(1).balance).isEqualTo(10);
+      }
+      request.depositElsewhere();
+      try (var _ = assertDoesNotThrow(() -> request.client.lockAll("a", "b").acquire())) {
+        assertThat(request.find(1).balance).isEqualTo(20);
+      }
+      request.depositElsewhere();
+      lock.reentrant().lock(5, TimeUnit.MINUTES);
+      assertThat(request.find(1).balance).isEqualTo(30);
+      lock.reentrant().unlock();
+    });
+  }
+
+  @Test
+  void onlyTheFirstLookupOfAnOlderEntityUnderTheLockCostsAQuery() {
+    inRequest(request -> {
+      request.find(1);
+      assertThat(request.statementsOf(() -> request.locked(() -> {}))).isZero();
+      assertThat(request.statementsOf(() -> request.find(1))).isZero();
+      request.locked(() -> {
+        request.find(2);
+        assertThat(request.statementsOf(() -> request.entities.find(Seat.class, 0))).isOne();
+        assertThat(request.statementsOf(() -> request.entities.find(Seat.class, 0))).isZero();
+        assertThat(request.statementsOf(() -> request.find(2))).isZero();
+      });
+      request.other.execute("INSERT INTO Seat SELECT X FROM SYSTEM_RANGE(2, 30)");
+      Runnable query = () -> request.entities.createQuery("from Seat", Seat.class).getResultList();
+      query.run();
+      assertThat(request.statementsOf(() -> request.commitLocked(query))).as("a query among many entities").isOne();
+    });
+  }
+
+  @Test
+  void whatTheProgramHoldsStaysPartOfItsEntity() {
+    inRequest(request -> {
+      Set<String> tags = request.find(1).tags;
+      Terms terms = request.find(1).terms;
+      request.depositElsewhere();
+      request.commitLocked(() -> {
+        request.find(1).balance++;
+        tags.add("new");
+        terms.city = "Oslo";
+      });
+      assertThat(request.stored("balance, city")).containsExactly(11, "Oslo");
+      assertThat(request.other.queryForList("SELECT tags FROM Account_tags", String.class)).containsExactly("new");
+    });
+  }
+
+  @Test
+  void aChangeOfTheProgramSurvivesTheFind() {
+    inRequest(request -> {
+      request.find(1).note = "ours";
+      request.other.execute("UPDATE Account SET balance = 10, note = 'theirs'");
+      request.commitLocked(() -> request.find(1).balance++);
+      assertThat(request.stored("balance, note")).containsExactly(11, "ours");
+    });
+  }
+
+  @Test
+  void aColumnsRoundingIsNoChange() {
+    inRequest(request -> {
+      Terms terms = request.find(1).terms;
+      request.commit(() -> {
+        terms.fee = new BigDecimal("1.005");
+        terms.since = Instant.ofEpochSecond(1_700_000_000, 123_456_789);
+      });
+      request.find(1).note = "ours";
+      request.commitLocked(() -> request.find(1).balance++);
+      assertThat(request.stored("balance, note")).containsExactly(1, "ours");
+    });
+  }
+
+  @ParameterizedTest
+  @ValueSource(classes = {Account.class, Ledger.class, Stock.class})
+  void aFindThatCannotBeMadeCurrentIsRefusedUntilARefresh(Class<?> type) {
+    inRequest(request -> {
+      Runnable find = () -> request.entities.find(type, 1);
+      Runnable change = () -> request.other.execute("UPDATE Account SET city = city || '!';"
+          + "UPDATE Ledger SET version = version + 1; UPDATE Stock SET total = total + 1");
+      find.run();
+      request.locked(find);
+      change.run();
+      request.commitLocked(() -> request.entities.refresh(request.entities.find(type, 1)));
+      change.run();
+      try (var _ = request.client.lock("account").untilCommit(false).acquireAsync().join()) {
+        find.run();
+      }
+      for (Runnable work : List.<Runnable>of(find, () -> request.commit(find))) {
+        assertThatThrownBy(() -> request.locked(work)).isInstanceOf(OptimisticLockingFailureException.class)
+            .hasMessageContainingAll("\"account\"", "untilCommit(false)");
+      }
+    });
+  }
+
+  @Test
+  void anEntityThatHasNoSnapshotIsStillFound() {
+    inRequest(request -> {
+      Remark remark = new Remark();
+      request.commit(() -> request.entities.persist(remark));
+      request.locked(() -> assertThat(request.entities.find(Remark.class, 0)).isSameAs(remark));
     });
   }
 
   @Test
   void aVersionStillRefusesAStaleWrite() {
     inRequest(request -> {
-      Ledger read = request.entities.find(Ledger.class, 1);
-      request.other.execute("UPDATE Ledger SET version = 1");
-      assertThatThrownBy(
-          () -> request.locked(() -> request.transaction.executeWithoutResult(status -> request.entities.remove(read))))
-          .isInstanceOfAny(OptimisticLockingFailureException.class, OptimisticLockException.class);
+      Ledger ledger = request.find(1).ledger;
+      request.other.execute("UPDATE Account SET balance = 10; UPDATE Ledger SET total = 1, version = 1");
+      assertThatThrownBy(() -> request.commitLocked(() -> {
+        request.find(1);
+        request.entities.createQuery("from Ledger", Ledger.class).getResultList();
+        ledger.total = 1;
+      })).isInstanceOf(ObjectOptimisticLockingFailureException.class);
+    });
+  }
+
+  @Test
+  void optimisticLockingWithoutAVersionStillRefusesAStaleWrite() {
+    inRequest(request -> {
+      Stock stock = request.entities.find(Stock.class, 1);
+      request.other.execute("UPDATE Stock SET total = 1");
+      assertThatThrownBy(() -> request.commitLocked(() -> {
+        request.entities.createQuery("from Stock", Stock.class).getResultList();
+        stock.total = 1;
+      })).isInstanceOf(ObjectOptimisticLockingFailureException.class);
     });
   }
 
