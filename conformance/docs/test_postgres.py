@@ -85,10 +85,10 @@ READING_AGAIN = {
     "in_rails.rb": ("Invoice.find(invoice.id)", "invoice"),
     "rails_model.rb": (".reload", ""),
     "in_prisma.mjs": ("const invoice = await tx.", "await tx."),
-    "InHibernate.java": ("entityManager.refresh(invoice);", ""),
 }
 # Each request to one of these adds 5 to the total of invoice 17.
-SERVICES = [*READING_AGAIN, "first.py", "advisory.py", "in_pg.mjs", "InSpring.java", "main.go"]
+SERVICES = [*READING_AGAIN, "first.py", "advisory.py", "in_pg.mjs", "main.go"]
+SERVICES += ["InSpring.java", "InHibernate.java"]
 # Every other example pays invoice 17.
 PAYING = sorted(EXAMPLES.keys() - {*SETUP, *SELF_CHECKING, *WITH_OWN_TEST, *SERVICES})
 WHOLE = {file.name for file in FRAMES.glob("[!.]*.*") if not PLACEHOLDER.search(file.read_text())}
