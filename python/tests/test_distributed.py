@@ -626,6 +626,48 @@ def test_a_generator_may_give_up_its_callers_lease_for_a_while(name: str) -> Non
     assert lock.release()
 
 
+def test_a_generator_releases_through_helpers_in_any_thread(name: str) -> None:
+    lock = DistributedLock(name)
+
+    def take() -> None:
+        lock.acquire()
+
+    def give() -> None:
+        lock.release()
+
+    def dependency() -> Generator[None]:
+        take()
+        try:
+            yield
+        finally:
+            give()
+
+    request = dependency()
+    next(request)
+    assert not in_thread(lambda: lock.acquire(blocking=False))
+    in_thread(request.close)
+    assert not lock.locked()
+
+
+def test_an_error_before_an_acquire_frees_no_lease_that_a_service_holds(name: str) -> None:
+    lock = DistributedLock(name)
+
+    def start() -> None:
+        lock.acquire()
+
+    def handle() -> None:
+        try:
+            int("no number")
+            lock.acquire()
+        finally:
+            lock.release()
+
+    start()
+    with pytest.raises(fencelock.NotHeldError):
+        in_thread(handle)
+    assert lock.release()
+
+
 def test_a_function_releases_the_lease_that_a_pool_acquired_for_it(name: str) -> None:
     lock = DistributedLock(name)
     with ThreadPoolExecutor(1) as pool:

@@ -3,7 +3,8 @@
 A release must never free another caller's lease, as after the releaser's own acquire has timed
 out. So it ends the first of these that exists:
 
-1. The lease that the calling generator or coroutine acquired, in whichever thread it runs now.
+1. The lease that the calling generator or coroutine acquired, in whichever thread it runs now. It
+   may make both calls through helpers.
 2. None, if the caller's own last acquire has failed.
 3. The lease that the calling thread or greenlet acquired.
 4. The object's only lease, if the object has never had two callers at a time. A caller counts from
@@ -11,8 +12,8 @@ out. So it ends the first of these that exists:
 
 A thread serves many requests. So 3 and 4 leave another caller's lease alone if:
 
-- The function that acquired and the one that releases each do both. Then nothing was handed over,
-  and the second has skipped its acquire.
+- The function that releases has an acquire of its own, which it has skipped. That is assumed if an
+  error is passing through it, or if the function that acquired has a release of its own.
 - A pool called `acquire` itself, as for `asyncio.to_thread`, and another acquire has begun since.
   Nothing links a pool's calls, so the release may follow that acquire's timeout.
 """
@@ -197,7 +198,7 @@ class Owners:
             if len(self._callers) > 1:
                 self.is_shared, self.sole = True, None
         hold.code = frame and frame.f_code
-        if (generator := frame and frame.f_generator) is not None:
+        if (generator := _generator_around(frame)) is not None:
             if self._by_generator is None:
                 self._by_generator = WeakKeyDictionary()
             if not self._by_generator.setdefault(generator, hold).is_held():
@@ -221,7 +222,7 @@ class Owners:
 
     def _find_own(self, caller: _Caller, frame: FrameType | None) -> Hold | None:
         has_failed = caller.failed_at is self.identity
-        generator = frame and frame.f_generator
+        generator = _generator_around(frame)
         if generator is not None and self._by_generator is not None:
             own = self._by_generator.pop(generator, None)
             if own is not None and own.lease is not None:
@@ -232,11 +233,12 @@ class Owners:
             if hold is not None and hold.lease is not None:
                 if hold.caller is caller:
                     # A generator's own lease was found above, so this is that of another run.
-                    return None if generator is not None and hold.code is code else hold
-                is_paired = _does_both(hold.code) and _does_both(code)
+                    return None if frame and frame.f_generator and hold.code is code else hold
                 is_by_pool = hold.code is None or "acquire" not in hold.code.co_names
                 has_rival = is_by_pool and hold.number != self._calls
-                return None if has_failed or is_paired or has_rival else hold
+                is_failing = not is_by_pool and sys.exception() is not None
+                has_skipped = _does_both(code) and (is_failing or _does_both(hold.code))
+                return None if has_failed or has_skipped or has_rival else hold
         return None
 
     def _find_discarded(self, key: LockKey) -> Hold | None:
@@ -250,6 +252,13 @@ class Owners:
             _released_by_new_object.clear()
         _released_by_new_object.add(key)
         return hold
+
+
+def _generator_around(frame: FrameType | None, helpers: int = 3) -> object:
+    """Returns the generator or coroutine that runs this frame, through at most so many helpers."""
+    if frame is None or helpers < 0:
+        return None
+    return frame.f_generator or _generator_around(frame.f_back, helpers - 1)
 
 
 def _does_both(code: CodeType | None) -> bool:
