@@ -5,7 +5,7 @@ import { cpSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, test } from "node:test";
 import { projectWith, runIn, temporaryFolder } from "./project.mjs";
-import { STANDBY_TTL, PACKAGE, RUNTIMES, serve, server } from "./server.mjs";
+import { PACKAGE, RUNTIMES, STANDBY_TTL, serve, server } from "./server.mjs";
 
 const ESBUILD = [join(RUNTIMES, "esbuild"), "main.mjs", "--bundle", "--platform=node", "--log-level=warning"] as const;
 

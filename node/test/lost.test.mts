@@ -7,10 +7,10 @@ import {
     block,
     client,
     eventually,
-    STANDBY_TTL,
     LONG_TTL,
     onAbort,
     RENEWED_TTL,
+    STANDBY_TTL,
     serve,
     server,
 } from "./server.mjs";

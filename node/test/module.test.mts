@@ -7,12 +7,12 @@ import { test } from "node:test";
 import {
     closedPort,
     eventually,
-    STANDBY_TTL,
     HANG_LIMIT,
     LONG_TTL,
     PACKAGE,
     RUNTIMES,
     run,
+    STANDBY_TTL,
     serve,
     server,
     startServer,

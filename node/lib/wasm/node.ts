@@ -2,9 +2,9 @@
 
 import { onDenoCrash } from "./deno.js";
 import { MODULE_BASE64 } from "./embedded.js";
-import { ThreadStandby } from "./standby.js";
 import * as native from "./index.js";
 import { setPlatform } from "./platform.js";
+import { ThreadStandby } from "./standby.js";
 import { system } from "./system.js";
 
 setPlatform({

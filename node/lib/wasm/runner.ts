@@ -5,7 +5,7 @@ import type { Failure } from "../native.js";
 import { CLOSE_BY_RESET, CREDENTIALS_FAILED, type Exports, Field, Kind, Output } from "./exports.js";
 import { concatBytes, type Instance, messageOf } from "./instance.js";
 import { platform } from "./platform.js";
-import { STANDBY, PROGRAM, type SharedState } from "./shared-state.js";
+import { PROGRAM, type SharedState, STANDBY } from "./shared-state.js";
 
 /** The server to connect to, from a `CONNECT` record. */
 export interface Address {

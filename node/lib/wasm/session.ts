@@ -9,7 +9,7 @@ import { addClient, removeClient } from "./measurements.js";
 import { load } from "./module.js";
 import { platform } from "./platform.js";
 import { type EventSink, type ModuleEvent, Runner, type TlsSettings } from "./runner.js";
-import { STANDBY, PROGRAM, SharedState } from "./shared-state.js";
+import { PROGRAM, SharedState, STANDBY } from "./shared-state.js";
 
 /** The receiver of a client's events. */
 export interface SessionListener {

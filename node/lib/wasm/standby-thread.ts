@@ -2,12 +2,12 @@
 
 import { parentPort, workerData } from "node:worker_threads";
 import { Kind } from "./exports.js";
-import type { StandbyCommand, StandbyReport, StandbyWorkerData } from "./standby.js";
 import { Instance } from "./instance.js";
 import { setPlatform } from "./platform.js";
 import { delayUntil, type EventSink, type ModuleEvent, Runner } from "./runner.js";
 import { EXIT_CALL, type SharedClient } from "./session.js";
-import { STANDBY, Mutex, PROGRAM, SharedState } from "./shared-state.js";
+import { Mutex, PROGRAM, SharedState, STANDBY } from "./shared-state.js";
+import type { StandbyCommand, StandbyReport, StandbyWorkerData } from "./standby.js";
 import { clockOffset, system } from "./system.js";
 
 const { port, closedFlag, bytes, programClockOffset } = workerData as StandbyWorkerData;
