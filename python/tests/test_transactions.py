@@ -561,6 +561,26 @@ def test_a_lock_covers_the_hooks_of_a_transaction_that_began_under_it(
     assert taken == [inner != "none", inner != "none", False]
 
 
+@pytest.mark.parametrize("closes", [False, True])
+def test_a_read_only_transaction_keeps_a_lock_only_for_its_hooks(
+    client: fencelock.Client, url: str, closes: bool
+) -> None:
+    taken: list[bool] = []
+    with fencelock.connect(url) as own:
+        with transaction.atomic():
+            pretend("SET TRANSACTION READ ONLY")
+            with own.lock("a"), transaction.atomic():
+                transaction.on_commit(lambda: taken.append(is_taken(client)))
+            own.lock("a").acquire(0).release()
+            with own.lock("b"), transaction.atomic():
+                read()
+            assert not client.inspect("b").holders
+            transaction.on_commit(lambda: taken.append(is_taken(client)))
+            if closes:
+                own.close()
+        assert taken == [True, False]
+
+
 @pytest.mark.parametrize("end", ["rollback", "failing hook", "close of the client"])
 def test_a_lock_that_covers_hooks_always_ends(client: fencelock.Client, url: str, end: str) -> None:
     def hook() -> None:
@@ -579,8 +599,12 @@ def test_a_lock_that_covers_hooks_always_ends(client: fencelock.Client, url: str
         assert (taken, is_taken(client)) == ([] if end == "rollback" else [True], False)
 
 
-def test_a_job_whose_hook_is_rolled_back_runs_again(client: fencelock.Client) -> None:
-    roll_back(lambda: client.once("a", "1", lambda: transaction.on_commit(read)))
+@pytest.mark.parametrize("mode", ["READ WRITE", "READ ONLY"])
+def test_a_job_whose_hook_is_rolled_back_runs_again(client: fencelock.Client, mode: str) -> None:
+    with transaction.atomic():
+        pretend(f"SET TRANSACTION {mode}")
+        assert client.once("a", "1", lambda: transaction.on_commit(read))
+        transaction.set_rollback(True)
     assert client.once("a", "1", read)
 
 

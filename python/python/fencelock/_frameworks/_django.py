@@ -1,8 +1,8 @@
 """Reports the transactions of Django. Importing this module installs the hooks.
 
-An `atomic` block counts unless it is read-only: after a read under a lock, the write may follow the
-release. With autocommit off, a transaction counts only after a write, as an idle connection would
-otherwise keep locks.
+An `atomic` block counts even without a write, which may follow the release. A read-only one counts
+only for its `on_commit` hooks. With autocommit off, a transaction counts only after a write, as an
+idle connection would otherwise keep locks.
 """
 
 # Django comes without types.
@@ -99,7 +99,8 @@ class _DjangoTransaction(_InThread):
         # asgiref runs a coroutine's queries in a thread, and carries the context there and back.
         return user == threading.get_ident() or is_in_event_loop()
 
-    def find_counting(self) -> list[Transaction]:
+    def find_counting(self, began: float = -1) -> list[Transaction]:
+        """A read-only transaction counts if it has got a hook since `began`, as that may write."""
         connection = self._connection
         # The transaction of a `TestCase` is never committed.
         for block in connection.atomic_blocks:
@@ -109,7 +110,8 @@ class _DjangoTransaction(_InThread):
             return [self]
         if (can_only_read := self.is_read_only) is None:
             can_only_read = is_read_only(vars(connection)["connection"])
-        return [self] if connection.in_atomic_block and not can_only_read else []
+        may_write = not can_only_read or self.last_hook > began
+        return [self] if connection.in_atomic_block and may_write else []
 
     def find_keepers(self, key: LockKey, began: float) -> list[Transaction]:
         connection = self._connection
@@ -118,7 +120,7 @@ class _DjangoTransaction(_InThread):
         # Without this transaction, an `atomic` block under the lock would have run its hooks there.
         has_hooks = self.last_hook > began and _last_begin.get() > began
         if not (has_hooks and connection.in_atomic_block and connection.commit_on_exit):
-            return super().find_keepers(key, began)
+            return self.find_counting(began) if self.last_use > began else []
         if not self.find_counting():
             return []
         if (hooks := self.hooks.get(key)) is None:
