@@ -157,6 +157,19 @@ class TestTransactions < Minitest::Test
     assert(Row.transaction { ActiveRecord::Base.while_preventing_writes { look.call } }, "it may write afterwards")
   end
 
+  def test_a_raw_connection_can_write_while_rails_prevents_writes
+    usage = Fencelock.const_get(:Transactions)::Usage
+    ActiveRecord::Base.while_preventing_writes do
+      assert(Row.transaction { kept_after? { connection.raw_connection.exec("DELETE FROM rows WHERE false") } })
+      refute(Row.transaction { read && kept_after? { nil } })
+      refute(Row.transaction { connection.execute("SET TRANSACTION READ ONLY") && kept_after? { read } })
+      usage.of(connection).watch(Object.new)
+      assert(Row.transaction { kept_after? { nil } }, "another driver's statements are unseen")
+    end
+  ensure
+    connection.throw_away!
+  end
+
   def test_the_last_access_mode_of_a_transaction_counts
     only = "SET TRANSACTION READ ONLY"
     expected = {

@@ -105,10 +105,11 @@ module Fencelock
         end
       end
 
-      # A `while_preventing_writes` inside a transaction doesn't count, as the transaction may write after it.
+      # A `while_preventing_writes` inside a transaction doesn't count, as the transaction may write after it. Only
+      # Active Record enforces that mode and a replica's, so neither counts once the program has the `raw_connection`.
       def read_only?
-        @connection.replica? || open?(@read_only_transaction) ||
-          (open?(@protected_transaction) && @connection.preventing_writes?)
+        is_refused = open?(@protected_transaction) ? @connection.preventing_writes? : @connection.replica?
+        open?(@read_only_transaction) || (is_refused && !@is_driver_watched && !unseen_driver?)
       end
 
       def open?(transaction) = transaction && !transaction.state.finalized?
