@@ -170,6 +170,33 @@ class TestTransactions < Minitest::Test
     connection.throw_away!
   end
 
+  def preventing_writes(&) = ActiveRecord::Base.while_preventing_writes { Row.transaction(&) }
+
+  def write_anyway = ActiveRecord::Base.while_preventing_writes(false) { Row.create!(test: @id) }
+
+  def test_a_commit_fails_if_it_lifts_the_protection_after_a_read_under_a_freed_lock
+    error = assert_raises(Fencelock::LockLostError) do
+      preventing_writes { refute(kept_after? { read }).then { write_anyway } }
+    end
+    assert_match(/"a".*while_preventing_writes.*until_commit/, error.message)
+    assert_equal 0, rows
+    preventing_writes { write_anyway }
+    preventing_writes { read && kept_after? { nil }.then { write_anyway } }
+    preventing_writes { @client.lock("a", until_commit: false).synchronize { read }.then { write_anyway } }
+    preventing_writes { kept_after? { read }.then { ActiveRecord::Base.while_preventing_writes(false) { read } } }
+    preventing_writes { assert(kept_after? { write_anyway } && kept_after? { read }).then { write_anyway } }
+    assert_equal 5, rows
+  end
+
+  def test_a_transaction_keeps_a_lock_if_its_protection_is_lifted_at_the_release
+    preventing_writes do
+      lease = @client.lock("a").acquire
+      read
+      ActiveRecord::Base.while_preventing_writes(false) { lease.release }
+      assert write_anyway && taken?
+    end
+  end
+
   def test_the_last_access_mode_of_a_transaction_counts
     only = "SET TRANSACTION READ ONLY"
     expected = {

@@ -29,7 +29,8 @@ module Fencelock
     private_constant :Custody
 
     # The lock's name, without the client's prefix.
-    attr_reader :name
+    def name = @lock.name
+
     # The fencing token, which is larger than that of every earlier lease of this lock, and below 2^53. Pass it to the
     # resource with each write, and have the resource reject a token that is smaller than one it has seen.
     attr_reader :fence
@@ -39,7 +40,7 @@ module Fencelock
     # @api private
     def initialize(client, lock, handle, fence)
       @client = client
-      @name = lock.name
+      @lock = lock
       # The finalizer shares this array, as it must not refer to the lease itself.
       @handle_box = [handle]
       @custody = Custody.new(false, 0, Transactions::Usage.now, false)
@@ -143,7 +144,7 @@ module Fencelock
     # @api private
     def report_loss
       Thread.handle_interrupt(UNINTERRUPTED) do
-        @loss_report = yield(@client.events).tap { |report| report.watch(handle, @name, @fence) }
+        @loss_report = yield(@client.events).tap { |report| report.watch(handle, name, @fence) }
       end
     end
 
@@ -233,6 +234,9 @@ module Fencelock
     # @api private
     def taken_at = @custody.taken_at
 
+    # @api private
+    def until_commit? = @lock.options.until_commit?
+
     # Notes that the lease's block has raised.
     # @api private
     def note_failure = @custody.has_failed = true
@@ -276,7 +280,7 @@ module Fencelock
       @end_callback.pop&.call if ended?
     end
 
-    def inspect = Passwords.hide("#<Fencelock::Lease #{@name.inspect} fence=#{@fence}>")
+    def inspect = Passwords.hide("#<Fencelock::Lease #{name.inspect} fence=#{@fence}>")
 
     # @api private
     def events = @client.events
@@ -299,7 +303,7 @@ module Fencelock
       @end_callback&.pop&.call
     end
 
-    def released_before = Error.of(FencelockCalls.released_before(@name))
+    def released_before = Error.of(FencelockCalls.released_before(name))
 
     def finish(function)
       raise released_before if kept?

@@ -54,6 +54,8 @@ module Fencelock
 
     def renew? = @record.renew
 
+    def until_commit? = @record.until_commit
+
     def shared? = @record.shared
 
     def slots = @record.slots || 1

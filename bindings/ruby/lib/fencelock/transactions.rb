@@ -30,7 +30,7 @@ module Fencelock
     # Asks the transactions to keep a lease, in place of its release. Returns whether a transaction keeps it.
     def keep(lease)
       handle = Native.signed(lease.handle)
-      used = start_leases(@transactions.select { |each| Usage.of(each.connection).used_since?(lease.taken_at) })
+      used = start_leases(@transactions.select { |each| Usage.of(each.connection).note_release(lease) })
       numbers = used.flat_map { |leases| leases.offer(handle, lease) }
       unless Fencelock.call_uniffi { FencelockCalls.keep_lease(numbers, handle) }
         used.each { |leases| leases.by_handle.delete(handle) }

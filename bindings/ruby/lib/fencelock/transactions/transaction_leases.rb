@@ -9,6 +9,9 @@ module Fencelock
     # covered callback has run. Earlier callbacks find the lock held, too: the program may rely on their order.
     # @api private
     class TransactionLeases
+      FREED = "is already free, as this transaction could only read under it, but has written since; begin the " \
+              "transaction outside while_preventing_writes, or set until_commit: false if the lock protects no rows"
+
       # Returns the leases of a transaction; nil if it has none.
       def self.of(transaction) = transaction.instance_variable_get(:@fencelock_leases)
 
@@ -30,6 +33,8 @@ module Fencelock
       attr_reader :jobs
       # The procs to call after the release of the locks.
       attr_reader :postponed
+      # The name of a lock that the transaction would have kept, had it been known to write later.
+      attr_writer :freed_name
 
       def initialize(connection)
         @connection = connection
@@ -37,7 +42,7 @@ module Fencelock
         @thread = Thread.current
         @usage = Usage.of(connection)
         @number = FencelockCalls.begin_transaction
-        @number_for_callbacks = nil
+        @number_for_callbacks = @freed_name = nil
         @running_statements = 0
         @by_handle = {}
         @jobs = {}
@@ -90,6 +95,7 @@ module Fencelock
 
       # Asks the servers to confirm the kept leases before a commit. Raises {LockLostError} if one has ended.
       def check
+        raise Fencelock.error(LockLostError, "lock #{@freed_name.inspect} #{FREED}", @freed_name) if @freed_name
         return Fencelock.call_uniffi { FencelockCalls.check_transaction(@number) } if @number
 
         name = @by_handle.each_value.first&.name or return

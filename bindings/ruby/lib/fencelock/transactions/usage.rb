@@ -38,13 +38,21 @@ module Fencelock
 
       def initialize(connection)
         @connection = connection
-        @used_at = @record_at = @callback_at = 0
-        @failed_leases = @protected_transaction = @read_only_transaction = @is_driver_watched = nil
+        @used_at = @record_at = @callback_at = @protected_read_at = 0
+        @failed_leases = @freed_name = @protected_transaction = @read_only_transaction = @is_driver_watched = nil
       end
 
-      # Whether the connection may have been used since this time. Its statements can't be seen before the hooks are
-      # installed.
-      def used_since?(time) = @used_at >= time || ((Hooks.installed_at >= time || unseen_driver?) && !read_only?)
+      # Notes a release. Returns whether the connection may have been used under the lease. Its statements can't be seen
+      # before the hooks are installed.
+      def note_release(lease)
+        time = lease.taken_at
+        return true if @used_at >= time || ((Hooks.installed_at >= time || unseen_driver?) && !read_only?)
+        return false unless @protected_read_at >= time && open?(@protected_transaction) && lease.until_commit?
+        return true if !read_only? || TransactionLeases.of(@protected_transaction)&.include?(lease)
+
+        @freed_name = lease.name
+        false
+      end
 
       # Notes that the program has the driver's own connection, whose statements bypass Active Record. Only those of the
       # pg gem can be watched, as other drivers also send them through objects for prepared statements.
@@ -65,7 +73,7 @@ module Fencelock
       # Runs the block, which sends a statement.
       def running(sql, name, &)
         note_access_mode(sql.b) if sql.is_a?(String)
-        note_use unless INTERNAL_NAMES.include?(name) && !@connection.write_query?(sql)
+        note_use(sql) unless INTERNAL_NAMES.include?(name) && !@connection.write_query?(sql)
         @failed_leases ? @failed_leases.busy(&) : yield
       end
 
@@ -80,13 +88,32 @@ module Fencelock
 
       def note_callback = @used_at = @callback_at = Usage.note_begin
 
-      def note_use = (@used_at = Usage.now unless read_only?)
+      def note_use(sql = nil)
+        return note_protected_use(sql) if open?(@protected_transaction)
+
+        @used_at = Usage.now unless read_only?(@connection.replica?)
+      end
 
       def note_transaction(transaction)
-        @protected_transaction = transaction if @connection.preventing_writes? && outermost?(transaction)
+        return unless @connection.preventing_writes? && outermost?(transaction)
+
+        @protected_transaction = transaction
+        @protected_read_at = 0
+        @freed_name = nil
       end
 
       private
+
+      # A transaction that began in `while_preventing_writes` can lift that protection. Its write may then rest on what
+      # it has read under a lock that it did not keep, so it must not commit.
+      def note_protected_use(sql)
+        return @protected_read_at = Usage.now if read_only?
+
+        @used_at = Usage.now
+        return unless @freed_name && sql && @connection.write_query?(sql)
+
+        TransactionLeases.start(@protected_transaction).freed_name = @freed_name
+      end
 
       # Whether the program has a `raw_connection` that is not watched. One from before the hooks shows only in that it
       # has turned lazy transactions off.
@@ -107,8 +134,7 @@ module Fencelock
 
       # A `while_preventing_writes` inside a transaction doesn't count, as the transaction may write after it. Only
       # Active Record enforces that mode and a replica's, so neither counts once the program has the `raw_connection`.
-      def read_only?
-        is_refused = open?(@protected_transaction) ? @connection.preventing_writes? : @connection.replica?
+      def read_only?(is_refused = open?(@protected_transaction) ? @connection.preventing_writes? : @connection.replica?)
         open?(@read_only_transaction) || (is_refused && !@is_driver_watched && !unseen_driver?)
       end
 
