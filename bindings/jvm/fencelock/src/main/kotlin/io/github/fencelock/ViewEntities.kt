@@ -13,21 +13,28 @@ import org.hibernate.event.spi.LoadEvent
 import org.hibernate.event.spi.LoadEventListener
 import org.hibernate.event.spi.PostLoadEvent
 import org.hibernate.event.spi.PostLoadEventListener
+import org.hibernate.jpa.event.spi.CallbackType.POST_LOAD
 import org.hibernate.metamodel.mapping.Association
 import org.hibernate.metamodel.mapping.EmbeddableValuedModelPart
+import org.hibernate.type.BasicType
 import org.hibernate.type.ComponentType
 import org.hibernate.type.EntityType
 import org.hibernate.type.Type
+import org.hibernate.type.descriptor.java.spi.FormatMapperBasedJavaType
 import org.springframework.dao.OptimisticLockingFailureException
 import org.springframework.transaction.support.TransactionSynchronization
 import org.springframework.transaction.support.TransactionSynchronizationManager
 import java.lang.ref.WeakReference
 import java.math.BigDecimal
 import java.math.RoundingMode
+import java.sql.Blob
+import java.sql.Clob
+import java.sql.Connection
 import java.time.Duration
 import java.time.temporal.ChronoField.NANO_OF_SECOND
 import java.time.temporal.Temporal
 import java.util.Date
+import java.util.Objects
 import java.util.WeakHashMap
 import java.util.concurrent.ConcurrentLinkedDeque
 
@@ -36,8 +43,9 @@ import java.util.concurrent.ConcurrentLinkedDeque
  * it has loaded earlier, although the lock's last holder may have changed the row since. With Spring Boot's default
  * `open-in-view`, one session serves a whole request.
  *
- * Only a lookup of such an entity reads its row again. The changed properties are then set in place, as Hibernate's
- * `refresh` would orphan the collections and embedded objects that the program holds, and defeat optimistic locking.
+ * Only a lookup of such an entity reads its row again. Plain changes are then set in place, and any other is refused.
+ * Hibernate's `refresh` would orphan the collections and embedded objects that the program holds, and defeat optimistic
+ * locking.
  *
  * The class is loaded only if Hibernate is there, and calls only what its versions 6 and 7 share.
  */
@@ -52,7 +60,10 @@ internal class ViewEntities private constructor() {
     /** The `nanoTime` at which each entity's row was read; absent if that was before the session's first acquire. */
     private val readTimes = WeakHashMap<EntityEntry, Long>()
 
-    /** Whether [read] is running its query, which is no lookup of the program. */
+    /** The entities that have missed a change, until their refresh. A flush may erase the evidence from the row. */
+    private val stale = WeakHashMap<EntityEntry, Unit>()
+
+    /** Whether [select] is running its query, which is no lookup of the program. */
     private var isReading = false
 
     fun noteGrant(lockName: String, isHeld: () -> Boolean) {
@@ -81,45 +92,50 @@ internal class ViewEntities private constructor() {
         readTimes[entry].let { it == null || it - grant.nanoTime < 0 } &&
         entry.persister.propertyTypes.none(Type::isAnyType)
 
-    /** Returns the stored values of an entity's properties, or null if its row is gone. */
+    /** Returns these properties of an entity's row, or null if an `@SQLRestriction` hides it. */
     @Suppress("DEPRECATION") // Hibernate 6 lacks the successor of `setFlushMode`.
-    private fun read(entity: Any, entry: EntityEntry, session: SessionImplementor): Array<Any?>? {
-        val persister = entry.persister
-        val row: Array<Any?> = persister.getDatabaseSnapshot(entry.id, session) ?: return null
-        // A snapshot has null for each embedded object.
-        val embedded = comparable(entity, entry).filter { persister.propertyTypes[it] is ComponentType }
-        if (embedded.isEmpty()) return row
-        val paths = embedded.joinToString { "e.${persister.propertyNames[it]}" }
-        val hql = "select $paths from ${persister.entityName} e where e = :e"
-        val query = session.createSelectionQuery(hql, Tuple::class.java)
+    private fun select(entity: Any, entry: EntityEntry, indexes: List<Int>, session: SessionImplementor): Tuple? {
+        val paths = indexes.joinToString { "e.${entry.persister.propertyNames[it]}" }.ifEmpty { "1" }
+        val hql = "select $paths from ${entry.persister.entityName} e where e = :e"
+        // A `@Filter` would hide rows from the query that a `find` returns.
+        val filters = session.loadQueryInfluencers.enabledFilters
+        val suspended = filters.toMap().also { filters.clear() }
         isReading = true
-        val found = try {
-            query.setFlushMode(FlushModeType.COMMIT).setParameter("e", entity).singleResultOrNull
+        try {
+            val query = session.createSelectionQuery(hql, Tuple::class.java)
+            return query.setFlushMode(FlushModeType.COMMIT).setParameter("e", entity).singleResultOrNull
         } finally {
             isReading = false
+            filters.putAll(suspended)
         }
-        // A filter may hide the row from the query.
-        val loaded: Array<Any?> = entry.loadedState ?: persister.getValues(entity)
-        embedded.forEachIndexed { column, index -> row[index] = if (found == null) loaded[index] else found[column] }
-        return row
     }
 
-    /** Sets the properties that have changed in the `row`. Returns false, and sets none, if one can't be set safely. */
-    private fun update(entity: Any, entry: EntityEntry, row: Array<Any?>, session: SessionImplementor): Boolean {
+    /** Sets the row's plain changes in the entity; any other makes it [stale]. Returns false if the row is gone. */
+    @Suppress("DEPRECATION") // Hibernate 6 has only the registry of callbacks.
+    private fun update(entity: Any, entry: EntityEntry, session: SessionImplementor): Boolean {
         val persister = entry.persister
         val types = persister.propertyTypes
         val values: Array<Any?> = persister.getValues(entity)
         val loaded: Array<Any?> = entry.loadedState ?: values
-        // A property that the program has changed keeps its value, which the next flush writes.
-        val changed = comparable(entity, entry)
-            .filter { hasChanged(types[it], row[it], loaded[it], session) }
-            .filterNot { types[it].isDirty(loaded[it], values[it], session) }
+        val row: Array<Any?> =
+            withLobs(types, session) { persister.getDatabaseSnapshot(entry.id, session) } ?: return false
+        // A snapshot has null for each embedded object, and ignores an `@SQLRestriction`.
+        val embedded = comparable(entity, entry).filter { types[it] is ComponentType }
+        val needsQuery = embedded.isNotEmpty() || persister.hasWhereRestrictions()
+        val found = if (needsQuery) withLobs(types, session) { select(entity, entry, embedded, session) } else null
+        embedded.forEachIndexed { column, index -> row[index] = if (found == null) loaded[index] else found[column] }
+        val changed = comparable(entity, entry).filter { hasChanged(types[it], row[it], loaded[it], session) }
+        // Two locators of one large object are never equal, so they prove no change.
+        val proven = changed.filterNot { row[it] is Blob || row[it] is Clob }
+        // A hidden row without a visible change is refused: the program may have hidden it, and expect to find it.
+        val isHidden = needsQuery && found == null
+        if (isHidden && proven.isNotEmpty()) return false
         // Under optimistic locking, a write that rests on the old values must still fail. A read-only entity has no
         // loaded state, which would tell the program's changes from those of the row.
-        val isFixed = persister.optimisticLockStyle().isAllOrDirty || entry.loadedState == null
-        val version = persister.versionMapping?.versionAttribute?.stateArrayPosition
-        if (changed.any { isFixed || it == version || !isReplaceable(types[it], values[it]) }) return false
-        for (index in changed) {
+        val version = persister.versionMapping?.versionAttribute?.stateArrayPosition ?: -1
+        val isFixed = persister.optimisticLockStyle().isAllOrDirty || entry.loadedState == null || version in changed
+        val plain = changed.filter { !isFixed && isReplaceable(types[it], loaded[it], values[it], session) }
+        for (index in plain) {
             val type = types[index]
             val value = when {
                 type !is EntityType || row[index] == null -> row[index]
@@ -128,7 +144,10 @@ internal class ViewEntities private constructor() {
             persister.setValue(entity, index, value)
             loaded[index] = type.deepCopy(value, session.factory)
         }
-        readTimes[entry] = System.nanoTime()
+        // What `@PostLoad` has derived is now old, and a second call could overwrite the program's changes.
+        val derives = session.factory.eventEngine.callbackRegistry.hasRegisteredCallbacks(entity.javaClass, POST_LOAD)
+        if (isHidden || proven.any { derives || it !in plain }) stale[entry] = Unit
+        if (entry !in stale) readTimes[entry] = System.nanoTime()
         return true
     }
 
@@ -148,7 +167,9 @@ internal class ViewEntities private constructor() {
     private object Listener : LoadEventListener, PostLoadEventListener, AutoFlushEventListener {
         override fun onPostLoad(event: PostLoadEvent) {
             val view = views.get()?.get(event.session) ?: return
-            view.readTimes[event.session.persistenceContextInternal.getEntry(event.entity)] = System.nanoTime()
+            val entry = event.session.persistenceContextInternal.getEntry(event.entity)
+            view.readTimes[entry] = System.nanoTime()
+            view.stale.remove(entry)
         }
 
         /** Follows a `find`, or a `getReference`. That one is never refused, as it often serves only as a key. */
@@ -159,9 +180,9 @@ internal class ViewEntities private constructor() {
             val entity = Hibernate.unproxy(event.result?.takeIf(Hibernate::isInitialized) ?: return)
             val entry = event.session.persistenceContextInternal.getEntry(entity) ?: return
             val grant = view.newestHeld()?.takeIf { view.isOlder(entry, it) } ?: return
-            val row = view.read(entity, entry, event.session)
-            if ((row != null && view.update(entity, entry, row, event.session)) || !isFind) return
-            if (row == null) event.result = null else view.refuse(entity, grant, event.session)
+            val exists = view.update(entity, entry, event.session)
+            if (isFind && !exists) event.result = null
+            if (isFind && exists && entry in view.stale) view.refuse(entity, grant, event.session)
         }
 
         /** Precedes a query in a transaction. It shows only the query's tables, not its result, so none is refused. */
@@ -173,9 +194,8 @@ internal class ViewEntities private constructor() {
             val older = entries.filter { (_, entry) ->
                 view.isOlder(entry, grant) && entry.persister.synchronizedQuerySpaces.any(event.querySpaces::contains)
             }
-            for ((entity, entry) in older.takeIf { it.size <= MAX_ROWS_PER_QUERY }.orEmpty()) {
-                view.update(entity, entry, view.read(entity, entry, event.session) ?: continue, event.session)
-            }
+            if (older.size > MAX_ROWS_PER_QUERY) return
+            for ((entity, entry) in older) view.update(entity, entry, event.session)
         }
     }
 
@@ -210,21 +230,40 @@ private fun comparable(entity: Any, entry: EntityEntry): List<Int> {
     val persister = entry.persister
     return persister.propertyTypes.indices.filter {
         val key = (persister.getAttributeMapping(it) as? Association)?.foreignKeyDescriptor?.keyPart
-        persister.propertyUpdateability[it] && !hasCollectionOrAny(persister.propertyTypes[it]) &&
+        val isOpaque = partsOf(persister.propertyTypes[it]).any { part -> part.isCollectionType || part.isAnyType }
+        persister.propertyUpdateability[it] && !isOpaque &&
             key !is EmbeddableValuedModelPart && Hibernate.isPropertyInitialized(entity, persister.propertyNames[it])
     }
 }
 
-private fun hasCollectionOrAny(type: Type): Boolean =
-    type.isCollectionType || type.isAnyType || (type is ComponentType && type.subtypes.any(::hasCollectionOrAny))
+private fun partsOf(type: Type): List<Type> =
+    if (type is ComponentType) type.subtypes.flatMap(::partsOf) else listOf(type)
 
-/** Whether a property can get a new value. The program may hold a mutable one, and would then change it in vain. */
-private fun isReplaceable(type: Type, value: Any?) = when {
+/** Runs `read` without autocommit if one of the types is a large object, which PostgreSQL reads only so. */
+private fun <T> withLobs(types: Array<Type>, session: SessionImplementor, read: () -> T): T {
+    if (types.flatMap(::partsOf).none { it is BasicType<*> && it.jdbcType.isLob }) return read()
+    val connection: Connection = session.jdbcCoordinator.logicalConnection.physicalConnection
+    if (!connection.autoCommit) return read()
+    connection.autoCommit = false
+    try {
+        return read()
+    } finally {
+        // Hibernate may have returned the connection to its pool.
+        if (!connection.isClosed) connection.autoCommit = true
+    }
+}
+
+/**
+ * Whether a property can get a new value. It can't if the program has changed it, too. The program may also hold a
+ * mutable value, and would then change it in vain.
+ */
+private fun isReplaceable(type: Type, loaded: Any?, value: Any?, session: SessionImplementor) = when {
+    type.isDirty(loaded, value, session) -> false
     type is EntityType -> type.isReferenceToPrimaryKey
     else -> !type.isMutable || value == null || value is Date
 }
 
-/** Whether a column differs from the session's copy by more than its rounding of what the session has written. */
+/** Whether a property of the row differs from the session's copy. */
 private fun hasChanged(type: Type, stored: Any?, loaded: Any?, session: SessionImplementor): Boolean = when {
     type is ComponentType -> type.subtypes.withIndex().any { (index, part) ->
         hasChanged(part, type.getPropertyValue(stored, index), type.getPropertyValue(loaded, index), session)
@@ -233,6 +272,20 @@ private fun hasChanged(type: Type, stored: Any?, loaded: Any?, session: SessionI
     // A row has the key of a referenced entity, but within an embedded object the entity itself.
     type is EntityType && type.returnedClass.isInstance(stored) -> type.isDirty(stored, loaded, session)
 
+    else -> type.isModified(stored, loaded, booleanArrayOf(true, true), session) &&
+        differs(columnValue(type, stored), columnValue(type, loaded))
+}
+
+/** Returns a converted, JSON or XML value as its column gets it, because its own class may lack `equals`. */
+@Suppress("UNCHECKED_CAST")
+private fun columnValue(type: Type, value: Any?): Any? = when {
+    type !is BasicType<*> -> value
+    type.valueConverter != null || value == null -> type.convertToRelationalValue(value)
+    else -> (type.javaTypeDescriptor as? FormatMapperBasedJavaType<Any>)?.toString(value) ?: value
+}
+
+/** Whether a column differs by more than its rounding of what the session has written. */
+private fun differs(stored: Any?, loaded: Any?): Boolean = when {
     // Some databases drop trailing zeros, so a value with few digits says nothing about its column's scale.
     stored is BigDecimal && loaded is BigDecimal ->
         stored.compareTo(loaded.setScale(maxOf(stored.scale(), DEFAULT_DECIMAL_SCALE), RoundingMode.HALF_UP)) != 0
@@ -242,7 +295,7 @@ private fun hasChanged(type: Type, stored: Any?, loaded: Any?, session: SessionI
         Duration.between(stored, loaded).abs() >= Duration.ofNanos(unit)
     }
 
-    else -> type.isModified(stored, loaded, booleanArrayOf(true, true), session)
+    else -> !Objects.deepEquals(stored, loaded)
 }
 
 private fun staleError(lockName: String, entry: EntityEntry) = OptimisticLockingFailureException(

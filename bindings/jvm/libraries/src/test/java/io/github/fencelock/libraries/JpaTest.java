@@ -7,8 +7,10 @@ import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import io.github.fencelock.Client;
 import io.github.fencelock.LockLostException;
 import io.github.fencelock.spring.boot.FencelockAutoConfiguration;
+import jakarta.persistence.AttributeConverter;
 import jakarta.persistence.CascadeType;
 import jakarta.persistence.Column;
+import jakarta.persistence.Convert;
 import jakarta.persistence.ElementCollection;
 import jakarta.persistence.Embeddable;
 import jakarta.persistence.Entity;
@@ -16,11 +18,14 @@ import jakarta.persistence.EntityManager;
 import jakarta.persistence.EntityManagerFactory;
 import jakarta.persistence.Id;
 import jakarta.persistence.JoinColumn;
+import jakarta.persistence.Lob;
 import jakarta.persistence.ManyToOne;
 import jakarta.persistence.OneToOne;
+import jakarta.persistence.PostLoad;
 import jakarta.persistence.PostPersist;
 import jakarta.persistence.Transient;
 import jakarta.persistence.Version;
+import java.io.IOException;
 import java.math.BigDecimal;
 import java.time.Instant;
 import java.util.List;
@@ -31,19 +36,29 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Lock;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
+import org.hibernate.Session;
 import org.hibernate.SessionFactory;
 import org.hibernate.annotations.Any;
 import org.hibernate.annotations.AnyDiscriminatorValue;
 import org.hibernate.annotations.AnyKeyJavaClass;
 import org.hibernate.annotations.DynamicUpdate;
+import org.hibernate.annotations.Filter;
+import org.hibernate.annotations.FilterDef;
+import org.hibernate.annotations.JdbcTypeCode;
 import org.hibernate.annotations.OptimisticLockType;
 import org.hibernate.annotations.OptimisticLocking;
+import org.hibernate.annotations.SQLRestriction;
+import org.hibernate.type.SqlTypes;
+import org.hibernate.type.descriptor.WrapperOptions;
+import org.hibernate.type.descriptor.java.JavaType;
+import org.hibernate.type.format.FormatMapper;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
 import org.springframework.context.annotation.Bean;
+import org.springframework.core.env.Environment;
 import org.springframework.dao.OptimisticLockingFailureException;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DelegatingDataSource;
@@ -122,16 +137,84 @@ class JpaTest {
     Object subject;
   }
 
+  /** Has no {@code equals}. */
+  static class Coins {
+    int count;
+
+    Coins(int count) {
+      this.count = count;
+    }
+  }
+
+  static class CoinsColumn implements AttributeConverter<Coins, Integer>, FormatMapper {
+    @Override
+    public Integer convertToDatabaseColumn(Coins coins) {
+      return coins == null ? null : coins.count;
+    }
+
+    @Override
+    public Coins convertToEntityAttribute(Integer count) {
+      return count == null ? null : new Coins(count);
+    }
+
+    @Override
+    public <T> T fromString(CharSequence json, JavaType<T> type, WrapperOptions options) {
+      return type.getJavaTypeClass().cast(new Coins(Integer.parseInt(json.toString())));
+    }
+
+    @Override
+    public <T> String toString(T coins, JavaType<T> type, WrapperOptions options) {
+      return Integer.toString(((Coins) coins).count);
+    }
+  }
+
+  @Entity(name = "Purse")
+  static class Purse {
+    @Id int id;
+    int uses;
+    @JdbcTypeCode(SqlTypes.JSON) Coins asJson;
+    @Convert(converter = CoinsColumn.class) Coins converted;
+  }
+
+  @Entity(name = "Letter")
+  static class Letter {
+    @Id int id;
+    @Lob String body;
+  }
+
+  @Entity(name = "Price")
+  static class Price {
+    @Id int id;
+    int net;
+    @Transient int gross;
+
+    @PostLoad
+    void loaded() {
+      gross = 2 * net;
+    }
+  }
+
+  @Entity(name = "Offer")
+  @SQLRestriction("taken = 0")
+  @FilterDef(name = "none")
+  @Filter(name = "none", condition = "id < 0")
+  static class Offer {
+    @Id int id;
+    int taken;
+  }
+
   static class Jpa {
     @Bean
-    LocalContainerEntityManagerFactoryBean entities() {
+    LocalContainerEntityManagerFactoryBean entities(Environment environment) {
+      String url = environment.getProperty("rows.url", "jdbc:h2:mem:" + UUID.randomUUID() + ";DB_CLOSE_DELAY=-1");
       var factory = new LocalContainerEntityManagerFactoryBean();
-      factory.setDataSource(new DriverManagerDataSource("jdbc:h2:mem:" + UUID.randomUUID() + ";DB_CLOSE_DELAY=-1"));
+      factory.setDataSource(new DriverManagerDataSource(url));
       factory.setJpaVendorAdapter(new HibernateJpaVendorAdapter());
-      var types =
-          Stream.of(Seat.class, Account.class, Terms.class, Limit.class, Ledger.class, Stock.class, Remark.class);
+      var types = Stream.of(Seat.class, Account.class, Terms.class, Limit.class, Ledger.class, Stock.class,
+          Remark.class, Purse.class, Letter.class, Price.class, Offer.class);
       factory.setManagedTypes(PersistenceManagedTypes.of(types.map(Class::getName).toArray(String[]::new)));
-      factory.setJpaPropertyMap(Map.of("hibernate.hbm2ddl.auto", "create"));
+      factory.setJpaPropertyMap(
+          Map.of("hibernate.hbm2ddl.auto", "create", "hibernate.type.json_format_mapper", new CoinsColumn()));
       return factory;
     }
 
@@ -186,6 +269,10 @@ class JpaTest {
       locked(() -> commit(work));
     }
 
+    void assertRefused(Runnable work) {
+      assertThatThrownBy(() -> commitLocked(work)).isExactlyInstanceOf(OptimisticLockingFailureException.class);
+    }
+
     void depositElsewhere() {
       other.execute("UPDATE Account SET balance = balance + 10");
     }
@@ -204,8 +291,9 @@ class JpaTest {
     }
   }
 
-  private static void inRequest(Consumer<Request> work) {
+  private static void inRequest(Consumer<Request> work, String... properties) {
     new ApplicationContextRunner().withUserConfiguration(Jpa.class).withPropertyValues("fencelock.url=memory:")
+        .withPropertyValues(properties)
         .withConfiguration(AutoConfigurations.of(FencelockAutoConfiguration.class)).run(context -> {
           var manager = context.getBean(JpaTransactionManager.class);
           var factory = context.getBean(EntityManagerFactory.class);
@@ -330,10 +418,88 @@ class JpaTest {
   void aChangeOfTheProgramSurvivesTheFind() {
     inRequest(request -> {
       request.find(1).note = "ours";
-      request.other.execute("UPDATE Account SET balance = 10, note = 'theirs'");
+      request.depositElsewhere();
       request.commitLocked(() -> request.find(1).balance++);
       assertThat(request.stored("balance, note")).containsExactly(11, "ours");
     });
+  }
+
+  @ParameterizedTest
+  @ValueSource(booleans = {false, true})
+  void aPropertyThatBothSidesHaveChangedIsRefused(boolean isFlushedFirst) {
+    inRequest(request -> {
+      Account account = request.find(1);
+      request.depositElsewhere();
+      request.assertRefused(() -> {
+        account.balance++;
+        if (isFlushedFirst) {
+          request.entities.createQuery("from Account", Account.class).getResultList();
+        }
+        request.find(1);
+      });
+      assertThat(request.stored("balance")).containsExactly(10);
+    });
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {"converted = 10", "asJson = JSON '10'"})
+  void aValueWithoutEqualsIsRefusedOnlyIfItsColumnHasChanged(String change) {
+    inRequest(request -> {
+      request.other.execute("INSERT INTO Purse (id, uses, converted, asJson) VALUES (1, 0, 0, JSON '0')");
+      request.entities.find(Purse.class, 1).converted.count++;
+      request.other.execute("UPDATE Purse SET uses = 10");
+      request.commitLocked(() -> request.entities.find(Purse.class, 1).uses++);
+      assertThat(request.other.queryForObject("SELECT uses + converted FROM Purse", Integer.class)).isEqualTo(12);
+      request.other.execute("UPDATE Purse SET " + change);
+      request.assertRefused(() -> request.entities.find(Purse.class, 1));
+    });
+  }
+
+  @Test
+  void anEntityWithPostLoadIsRefusedOnlyIfItsRowHasChanged() {
+    inRequest(request -> {
+      request.other.execute("INSERT INTO Price (id, net) VALUES (1, 1)");
+      Price price = request.entities.find(Price.class, 1);
+      request.commitLocked(() -> request.entities.find(Price.class, 1));
+      request.other.execute("UPDATE Price SET net = 2");
+      request.commitLocked(() -> request.entities.refresh(request.entities.find(Price.class, 1)));
+      request.commitLocked(() -> assertThat(request.entities.find(Price.class, 1).gross).isEqualTo(4));
+      request.other.execute("UPDATE Price SET net = 3");
+      request.commitLocked(() -> request.entities.createQuery("from Price", Price.class).getResultList());
+      assertThat(price.net).as("a query is never refused, and sets what it can").isEqualTo(3);
+      request.assertRefused(() -> request.entities.find(Price.class, 1));
+    });
+  }
+
+  @Test
+  void aRestrictionHidesARowFromAFindAndAFilterDoesNot() {
+    inRequest(request -> {
+      request.other.execute("INSERT INTO Offer (id, taken) VALUES (1, 0), (2, 0)");
+      Stream.of(1, 2).forEach(id -> request.entities.find(Offer.class, id));
+      request.entities.unwrap(Session.class).enableFilter("none");
+      request.other.execute("UPDATE Offer SET taken = 1 WHERE id = 1");
+      request.commitLocked(() -> {
+        assertThat(request.entities.find(Offer.class, 1)).isNull();
+        assertThat(request.entities.find(Offer.class, 2)).isNotNull();
+        assertThat(request.entities.createQuery("from Offer", Offer.class).getResultList()).isEmpty();
+      });
+      request.commit(() -> request.entities.find(Offer.class, 2).taken = 1);
+      request.assertRefused(() -> request.entities.find(Offer.class, 2));
+    });
+  }
+
+  @Test
+  void aLargeObjectIsReadWithoutATransaction() throws IOException {
+    try (var postgres = new Postgres()) {
+      inRequest(request -> {
+        request.other.execute("INSERT INTO Letter (id, body) VALUES (1, lo_from_bytea(0, 'old'))");
+        request.commit(() -> request.entities.find(Letter.class, 1));
+        request.locked(() -> assertThat(request.entities.find(Letter.class, 1).body).isEqualTo("old"));
+        request.other.execute("UPDATE Letter SET body = lo_from_bytea(0, 'new')");
+        request.locked(() -> assertThat(request.entities.find(Letter.class, 1).body).isEqualTo("new"));
+        request.entities.unwrap(Session.class).doWork(connection -> assertThat(connection.getAutoCommit()).isTrue());
+      }, "rows.url=" + postgres.jdbcUrl());
+    }
   }
 
   @Test
