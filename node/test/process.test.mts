@@ -205,10 +205,7 @@ for (const thread of ["the main thread", "a worker"]) {
             child.unref();
             child.stdin.unref();`;
         const inWorker = `import { Worker } from "node:worker_threads";
-            import { spawn } from "node:child_process";
-            const child = spawn("cat", { stdio: ["pipe", "ignore", "ignore"] });
-            const worker = new Worker(${JSON.stringify(program)}, { eval: true });
-            worker.on("exit", () => child.stdin.end());`;
+            new Worker(${JSON.stringify(program)}, { eval: true });`;
         await runToExit(thread === "a worker" ? inWorker : program);
         assert.notEqual((await client.inspect(name)).holder, null);
     });

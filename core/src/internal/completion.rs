@@ -265,10 +265,10 @@ impl Client {
         self.begin_close_by(Command::CloseAtExit, done);
     }
 
-    /// As [`begin_close`](Self::begin_close), for a runtime whose own work has ended. Leases that are
-    /// held are left to expire if a child process may still work under them.
+    /// As [`begin_close`](Self::begin_close), for a thread whose own work has ended. Leases that are
+    /// held are left to expire if its child process may still work under them.
     pub fn begin_close_after_work(&self, done: impl FnOnce(()) + Send + 'static) {
-        if crate::process::system::may_have_children() {
+        if crate::process::system::thread_may_have_children() {
             self.begin_close_by(Command::CloseAndAbandon, done);
         } else {
             self.begin_close(Duration::ZERO, done);

@@ -69,7 +69,7 @@ mod glibc {
 
     use super::OWN_THREADS;
     use crate::process::exit::{self, HeldLeases};
-    use crate::process::system::{may_have_children, without_cancellation};
+    use crate::process::system::{process_has_children, without_cancellation};
 
     /// The kernel's flag for a thread that has ended, and is still listed for a moment.
     const PF_EXITING: u64 = 0x4;
@@ -93,7 +93,7 @@ mod glibc {
 
     extern "C" fn close_last(_: *mut c_void) {
         without_cancellation(|| {
-            let is_alone = || !may_have_children() && has_other_threads().is_ok_and(|has| !has);
+            let is_alone = || !process_has_children() && has_other_threads().is_ok_and(|has| !has);
             if catch_unwind(is_alone).unwrap_or(false) {
                 // SAFETY: NULL stands for all streams, and no other thread can have locked one.
                 unsafe { libc::fflush(null_mut()) };

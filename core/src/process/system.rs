@@ -23,9 +23,24 @@ pub(super) fn is_last_thread() -> bool {
 }
 
 /// Whether a child has not been waited for. It may yet write what it got, as through `popen`.
-pub(crate) fn may_have_children() -> bool {
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+pub(super) fn process_has_children() -> bool {
+    has_children(WaitIdOptions::empty())
+}
+
+/// Whether the calling thread has started a child that has not been waited for. Only Linux tells the
+/// children of threads apart, so elsewhere those of all threads count.
+pub(crate) fn thread_may_have_children() -> bool {
+    #[cfg(target_os = "linux")]
+    let scope = WaitIdOptions::from_bits_retain(libc::__WNOTHREAD.cast_unsigned());
+    #[cfg(not(target_os = "linux"))]
+    let scope = WaitIdOptions::empty();
+    has_children(scope)
+}
+
+fn has_children(scope: WaitIdOptions) -> bool {
     let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-    !matches!(waitid(WaitId::All, options), Err(Errno::CHILD))
+    !matches!(waitid(WaitId::All, options | scope), Err(Errno::CHILD))
 }
 
 /// Runs work, which must not unwind, without `pthread_cancel` acting on this thread. A cancellation

@@ -52,7 +52,7 @@ pub(super) fn call_at_exit(handler: extern "C" fn()) -> bool {
 }
 
 /// Always true, as Windows keeps no list of a process's children.
-pub(crate) fn may_have_children() -> bool {
+pub(crate) fn thread_may_have_children() -> bool {
     true
 }
 
