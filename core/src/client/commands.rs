@@ -214,9 +214,7 @@ impl Client {
             Command::Close(grace) => self.begin_close(|machine| machine.close(call, grace, now)),
             Command::CloseAtExit => self.begin_close(|machine| machine.close_at_exit(call, now)),
             #[cfg(not(target_family = "wasm"))]
-            Command::CloseAndAbandon => {
-                self.begin_close(|machine| machine.close_and_abandon(call, now));
-            }
+            Command::CloseAndAbandon => self.begin_close(|it| it.close_and_abandon(call, now)),
         }
         Ok(())
     }
