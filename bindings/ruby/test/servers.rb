@@ -9,6 +9,7 @@ require "timeout"
 require "tmpdir"
 require "uri"
 require_relative "hang_limit"
+require_relative "thread_cache"
 
 # Tests must not reach a server that the caller's environment names.
 %w[FENCELOCK_URL REDIS_URL DATABASE_URL].each { |name| ENV.delete(name) }

@@ -8,6 +8,7 @@ require "stringio"
 require "timeout"
 require "tmpdir"
 require_relative "hang_limit"
+require_relative "thread_cache"
 
 # Tests the public API on the file backend, which needs no server.
 class TestFencelock < Minitest::Test
