@@ -1,8 +1,6 @@
 //! Servers that answer, but refuse writes. Calls fail in time, and the recovery pause begins later.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::time::Duration;
-
 use fencelock::blocking::Client;
 use fencelock::{ErrorKind, LockSettings};
 use fencelock_testserver::TestServer;
@@ -64,7 +62,9 @@ fn connect_accepts_a_full_or_read_only_server() {
         (&replica, "READONLY"),
     ];
     for (command, code) in causes {
-        for query in ["", "?recovery_pause=1s"] {
+        // A full server has its pause first. That limits the TTL, and so the wait for each response.
+        let paused = format!("?recovery_pause={}s", FAILING_WAIT.as_secs());
+        for (query, wait) in [("", FAILING_WAIT), (&paused, FAILING_WAIT * 2)] {
             let stage = Stage::new();
             // The scripts of Redis 6.2 write without the required replicas.
             if code == "NOREPLICAS" && stage.server.is_redis_6() {
@@ -73,8 +73,7 @@ fn connect_accepts_a_full_or_read_only_server() {
             stage.query::<()>(command);
             let client = Client::connect_with(&(stage.url() + query), patient()).unwrap();
             assert!(client.inspect("a").unwrap().holder.is_none());
-            let lock = client.lock("a").ttl(Duration::from_secs(1));
-            let error = lock.acquire_timeout(FAILING_WAIT).unwrap_err();
+            let error = client.lock("a").ttl(FAILING_WAIT).acquire_timeout(wait).unwrap_err();
             assert!(error.to_string().contains(code), "{query}: {error}");
         }
     }
