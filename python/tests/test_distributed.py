@@ -6,7 +6,7 @@ import socket
 import time
 from collections.abc import Callable, Generator, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from contextvars import Context, copy_context
 from typing import Any
 
@@ -641,6 +641,92 @@ def test_a_generator_releases_through_helpers_in_any_thread(name: str) -> None:
             yield
         finally:
             give()
+
+    request = dependency()
+    next(request)
+    assert not in_thread(lambda: lock.acquire(blocking=False))
+    in_thread(request.close)
+    assert not lock.locked()
+
+
+def holding(lock: DistributedLock) -> Generator[None]:
+    lock.acquire()
+    try:
+        yield
+    finally:
+        lock.release()
+
+
+@pytest.mark.parametrize("text", ["0", "no number"])
+def test_a_failed_job_frees_no_lease_of_a_generator_in_its_thread(name: str, text: str) -> None:
+    """Unlike FastAPI's pool, `ThreadPoolExecutor` runs all jobs of a thread in one context."""
+    lock = DistributedLock(name)
+
+    def job() -> None:
+        try:
+            lock.acquire(timeout=int(text))
+        finally:
+            lock.release()
+
+    request = holding(lock)
+    next(request)
+    with pytest.raises(fencelock.NotHeldError):
+        job()
+    assert lock.locked()
+    request.close()
+    assert not lock.locked()
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+@pytest.mark.parametrize("is_elsewhere", [False, True])
+def test_a_generator_that_is_dropped_releases_its_lease(
+    name: str, is_shared: bool, is_elsewhere: bool
+) -> None:
+    lock = DistributedLock(name)
+    streams = [holding(lock)]
+    next(streams[0])
+    if is_shared:
+        assert not in_thread(lambda: lock.acquire(blocking=False))
+    in_thread(streams.clear) if is_elsewhere else streams.clear()
+    assert not lock.locked()
+
+
+def test_a_caller_may_give_up_its_generators_lease_for_a_while(name: str) -> None:
+    lock = DistributedLock(name)
+    with contextmanager(holding)(lock):
+        lock.release()
+        assert not lock.locked()
+        lock.acquire()
+    assert not lock.locked()
+
+
+def test_a_generator_sees_its_lease_in_any_thread(name: str) -> None:
+    lock = DistributedLock(name)
+
+    def dependency() -> Generator[object]:
+        lock.acquire()
+        yield lock.lease
+        yield lock.lease, lock.owned(), lock.fence, lock.reacquire()
+        lock.release()
+        yield lock.owned()
+
+    request = dependency()
+    lease = next(request)
+    assert isinstance(lease, fencelock.Lease)
+    assert not in_thread(lock.owned)
+    assert in_thread(lambda: next(request)) == (lease, True, lease.fence, True)
+    assert in_thread(lambda: next(request)) is False
+
+
+def test_a_generator_owns_the_lease_of_a_generator_that_ended_inside_it(name: str) -> None:
+    lock = DistributedLock(name)
+
+    def dependency() -> Generator[None]:
+        assert all(one.acquire() for one in [lock])
+        try:
+            yield
+        finally:
+            assert all(one.release() for one in [lock])
 
     request = dependency()
     next(request)

@@ -217,8 +217,13 @@ class DistributedLock:
 
     @property
     def lease(self) -> Lease | None:
-        """This thread's lease, for `check()` and `remaining()`; None if it holds nothing."""
-        return self._lease_cell.lease
+        """This thread's lease, for `check()` and `remaining()`; None if it holds nothing.
+
+        A generator sees its own lease in any thread, also through `fence` and `owned`.
+        """
+        if (lock := self._lock) is None:
+            return None
+        return self._owners.find_lease(lock._key, sys._getframe())
 
     def _require_lease(self, advice: str) -> Lease:
         """Returns this thread's lease.
@@ -226,7 +231,7 @@ class DistributedLock:
         Raises:
             NotHeldError: This thread holds nothing.
         """
-        lease = self._lease_cell.lease
+        lease = self.lease
         if lease is None:
             raise NotHeldError(
                 f"lock {self.lock_name!r}: this thread does not hold it; {advice}, in the thread "
@@ -249,7 +254,7 @@ class DistributedLock:
 
         This is redis-py's name for `lease.is_held()`.
         """
-        lease = self._lease_cell.lease
+        lease = self.lease
         return lease is not None and lease.is_held()
 
     def locked(self) -> bool:
@@ -464,7 +469,7 @@ class DistributedLock:
     @hiding_passwords
     def __repr__(self) -> str:
         """Shows the name and this thread's lease."""
-        return f"<{type(self).__name__} {self.lock_name!r} lease={self._lease_cell.lease!r}>"
+        return f"<{type(self).__name__} {self.lock_name!r} lease={self.lease!r}>"
 
 
 def _reject_misplaced_arguments(lock_name: object, url: object, client: object) -> None:

@@ -3,15 +3,16 @@
 A release must never free another caller's lease, as after the releaser's own acquire has timed
 out. So it ends the first of these that exists:
 
-1. The lease that the calling generator or coroutine acquired, in whichever thread it runs now. It
-   may make both calls through helpers.
-2. None, if the caller's own last acquire has failed.
-3. The lease that the calling thread or greenlet acquired.
-4. The object's only lease, if the object has never had two callers at a time. A caller counts from
+1. The lease of the calling generator or coroutine, in whichever thread it runs now. It may make
+   both calls through helpers.
+2. The lease that the calling thread or greenlet acquired.
+3. The object's only lease, if the object has never had two callers at a time. A caller counts from
    its first acquire until another caller releases its lease.
 
-A thread serves many requests. So 3 and 4 leave another caller's lease alone if:
+A thread serves many requests. So 2 and 3 leave another caller's lease alone, which includes that of
+a suspended generator, if:
 
+- The releaser's own last acquire has failed.
 - The function that releases has an acquire of its own, which it has skipped. That is assumed if an
   error is passing through it, or if the function that acquired has a release of its own.
 - A pool called `acquire` itself, as for `asyncio.to_thread`, and another acquire has begun since.
@@ -67,6 +68,7 @@ class Hold:
         "__weakref__",
         "caller",
         "code",
+        "generators",
         "is_of_block",
         "key",
         "lease",
@@ -82,6 +84,8 @@ class Hold:
         self.caller = _this_caller()
         # The function that has called `acquire`.
         self.code: CodeType | None = None
+        # The generators and coroutines around that call, by their ids, with the innermost first.
+        self.generators: dict[int, ref[object]] = {}
         # How many acquires its object had begun, with this one.
         self.number = 0
         self.work = _work.current_work(self.caller.id)
@@ -92,6 +96,11 @@ class Hold:
     def is_held(self) -> bool:
         """Whether the lease is held at this moment."""
         return (lease := self.lease) is not None and lease.is_held()
+
+    def find_generator(self) -> object:
+        """Returns the innermost of its generators that has not ended, or None."""
+        alive = (generator() for generator in self.generators.values())
+        return next((one for one in alive if _read_state(one, "frame")), None)
 
     def take_lease(self) -> Lease | None:
         """Ends the hold, and returns its lease."""
@@ -155,6 +164,9 @@ _released_by_new_object: set[LockKey] = set()
 mistake, so it is not logged again.
 """
 
+_MAX_FRAMES: Final = 6
+"""How far a call may be from its generator, through the program's helpers or our properties."""
+
 _MAX_REMEMBERED_LOCKS: Final = 1024
 """`_released_by_new_object` is emptied at this size, as each lock may have another name."""
 
@@ -198,7 +210,8 @@ class Owners:
             if len(self._callers) > 1:
                 self.is_shared, self.sole = True, None
         hold.code = frame and frame.f_code
-        if (generator := _generator_around(frame)) is not None:
+        for generator in _generators_around(frame):
+            hold.generators[id(generator)] = ref(generator)
             if self._by_generator is None:
                 self._by_generator = WeakKeyDictionary()
             if not self._by_generator.setdefault(generator, hold).is_held():
@@ -212,7 +225,7 @@ class Owners:
             hold = self._find_discarded(key)
         elif self.cells.thread_local:
             caller = _this_caller()
-            hold = self._find_own(caller, frame)
+            hold = self._find_own(key, caller, frame)
             caller.failed_at = None
             if hold is not None and hold.caller is not caller and not hold.is_of_block:
                 self._callers.discard(hold.caller)
@@ -220,23 +233,37 @@ class Owners:
             hold = self.cells.for_caller().hold
         return None if hold is None else hold.take_lease()
 
-    def _find_own(self, caller: _Caller, frame: FrameType | None) -> Hold | None:
-        has_failed = caller.failed_at is self.identity
-        generator = _generator_around(frame)
-        if generator is not None and self._by_generator is not None:
-            own = self._by_generator.pop(generator, None)
-            if own is not None and own.lease is not None:
+    def find_lease(self, key: LockKey, frame: FrameType) -> Lease | None:
+        """Returns the lease of the generator around this frame, or else that of the thread."""
+        own = self._find_by_generator(key, frame) if self.cells.thread_local else None
+        return self.cells.for_caller().lease if own is None or own.lease is None else own.lease
+
+    def _find_by_generator(self, key: LockKey, frame: FrameType | None) -> Hold | None:
+        if self._by_generator is None:
+            return None
+        for generator in _generators_around(frame):
+            if (own := self._by_generator.get(generator)) and own.find_generator() is generator:
                 return own
-            has_failed |= own is not None and not own.was_granted
-        code = frame and frame.f_code
+            # Python clears the weak references to a dropped generator before its `finally` runs.
+            entry = acquired.get(key) if isinstance(sys.exception(), GeneratorExit) else None
+            if entry and (own := entry[0]()) and id(generator) in own.generators:
+                return own
+        return None
+
+    def _find_own(self, key: LockKey, caller: _Caller, frame: FrameType | None) -> Hold | None:
+        own = self._find_by_generator(key, frame)
+        if own is not None and own.lease is not None:
+            return own
+        has_failed = caller.failed_at is self.identity or (own is not None and not own.was_granted)
+        code, has_error = frame and frame.f_code, sys.exception() is not None
         for hold in (self.cells.for_caller().hold, None if self.is_shared else self.sole):
             if hold is not None and hold.lease is not None:
                 if hold.caller is caller:
-                    # A generator's own lease was found above, so this is that of another run.
-                    return None if frame and frame.f_generator and hold.code is code else hold
+                    is_suspended = _read_state(hold.find_generator(), "suspended")
+                    return None if is_suspended and (has_failed or has_error) else hold
                 is_by_pool = hold.code is None or "acquire" not in hold.code.co_names
                 has_rival = is_by_pool and hold.number != self._calls
-                is_failing = not is_by_pool and sys.exception() is not None
+                is_failing = has_error and not is_by_pool
                 has_skipped = _does_both(code) and (is_failing or _does_both(hold.code))
                 return None if has_failed or has_skipped or has_rival else hold
         return None
@@ -254,11 +281,21 @@ class Owners:
         return hold
 
 
-def _generator_around(frame: FrameType | None, helpers: int = 3) -> object:
-    """Returns the generator or coroutine that runs this frame, through at most so many helpers."""
-    if frame is None or helpers < 0:
-        return None
-    return frame.f_generator or _generator_around(frame.f_back, helpers - 1)
+def _generators_around(frame: FrameType | None) -> list[object]:
+    """Returns the generators and coroutines that run this frame, with the innermost first."""
+    found: list[object] = []
+    for _ in range(_MAX_FRAMES):
+        if frame is None:
+            break
+        if (generator := frame.f_generator) is not None:
+            found.append(generator)
+        frame = frame.f_back
+    return found
+
+
+def _read_state(generator: object, name: str) -> bool:
+    """Reads an attribute that generators, coroutines and asynchronous generators name apart."""
+    return any(getattr(generator, f"{kind}_{name}", None) for kind in ("gi", "cr", "ag"))
 
 
 def _does_both(code: CodeType | None) -> bool:
