@@ -138,17 +138,17 @@ public class Lock private constructor(
      * So a lock that is released there stays held until a few milliseconds after that.
      *
      * If Hibernate's session has loaded an entity before the acquire, as with `open-in-view`, its first `find` under
-     * the lock reads the row again, and sets the updatable properties that have changed there. That is unsafe if the
-     * entity is read-only or has a `@PostLoad`, if its optimistic lock has changed, if the program has changed the same
-     * property, or if the value is mutable, as is an embedded object that is no record. Unless the program refreshes
-     * the entity, the commit then throws an `OptimisticLockingFailureException`. Outside a transaction, the `find`
-     * throws it. A row that an `@SQLRestriction` hides is not found, or is refused if none of its properties has
-     * changed. A converted or JSON value has changed if both `equals` and its stored form say so.
+     * the lock reads the row again, and sets the properties that have changed there. That is unsafe if the entity is
+     * read-only or has a `@PostLoad`, if its optimistic lock has changed, if the program has changed the same property,
+     * or if the value is mutable, as is an embedded object that is no record. Unless the program refreshes the entity,
+     * the commit then throws an `OptimisticLockingFailureException`. Outside a transaction, the `find` throws it. A row
+     * that an `@SQLRestriction` hides is not found, or is refused if none of its properties has changed. A converted or
+     * JSON value has changed if both `equals` and its stored form say so.
      *
-     * `getReference` updates an entity, too, as does a JPQL or criteria query in a transaction if the session has at
-     * most 20 older entities of its tables. Neither is ever refused, so where an update is unsafe, the entity stays
-     * stale. So do loaded collections, embedded objects that contain one, references by a composite key, and entities
-     * that have an `@Any` or are only reached through others.
+     * `getReference` and a flush of its changes update an entity, too, as does a JPQL or criteria query in a
+     * transaction if the session has at most 20 older entities of its tables. None is ever refused, so where an update
+     * is unsafe, the entity stays stale. So do loaded collections, embedded objects that contain one, references that
+     * are not updatable or have a composite key, and entities that have an `@Any` or are only reached through others.
      *
      * fencelock sees the transactions of the releasing thread, and no reactive ones.
      */

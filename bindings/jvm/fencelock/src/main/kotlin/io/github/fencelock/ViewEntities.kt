@@ -3,12 +3,15 @@ package io.github.fencelock
 import jakarta.persistence.FlushModeType
 import jakarta.persistence.Tuple
 import org.hibernate.Hibernate
+import org.hibernate.bytecode.enhance.spi.LazyPropertyInitializer.UNFETCHED_PROPERTY
 import org.hibernate.engine.spi.EntityEntry
 import org.hibernate.engine.spi.SessionImplementor
 import org.hibernate.engine.spi.Status
 import org.hibernate.event.spi.AutoFlushEvent
 import org.hibernate.event.spi.AutoFlushEventListener
 import org.hibernate.event.spi.EventType
+import org.hibernate.event.spi.FlushEvent
+import org.hibernate.event.spi.FlushEventListener
 import org.hibernate.event.spi.LoadEvent
 import org.hibernate.event.spi.LoadEventListener
 import org.hibernate.event.spi.PostLoadEvent
@@ -43,9 +46,9 @@ import java.util.concurrent.ConcurrentLinkedDeque
  * it has loaded earlier, although the lock's last holder may have changed the row since. With Spring Boot's default
  * `open-in-view`, one session serves a whole request.
  *
- * Only a lookup of such an entity reads its row again. Plain changes are then set in place, and any other is refused.
- * Hibernate's `refresh` would orphan the collections and embedded objects that the program holds, and defeat optimistic
- * locking.
+ * Only a lookup or a flush of such an entity reads its row again. Plain changes are then set in place, and any other is
+ * refused. Hibernate's `refresh` would orphan the collections and embedded objects that the program holds, and defeat
+ * optimistic locking.
  *
  * The class is loaded only if Hibernate is there, and calls only what its versions 6 and 7 share.
  */
@@ -119,11 +122,12 @@ internal class ViewEntities private constructor() {
         val loaded: Array<Any?> = entry.loadedState ?: values
         val row: Array<Any?> =
             withLobs(types, session) { persister.getDatabaseSnapshot(entry.id, session) } ?: return false
-        // A snapshot has null for each embedded object, and ignores an `@SQLRestriction`.
-        val embedded = comparable(entity, entry).filter { types[it] is ComponentType }
-        val needsQuery = embedded.isNotEmpty() || persister.hasWhereRestrictions()
-        val found = if (needsQuery) withLobs(types, session) { select(entity, entry, embedded, session) } else null
-        embedded.forEachIndexed { column, index -> row[index] = if (found == null) loaded[index] else found[column] }
+        // A snapshot has null for what is embedded or not updatable, and ignores an `@SQLRestriction`.
+        val missing =
+            comparable(entity, entry).filter { types[it] is ComponentType || !persister.propertyUpdateability[it] }
+        val needsQuery = missing.isNotEmpty() || persister.hasWhereRestrictions()
+        val found = if (needsQuery) withLobs(types, session) { select(entity, entry, missing, session) } else null
+        missing.forEachIndexed { column, index -> row[index] = if (found == null) loaded[index] else found[column] }
         val changed = comparable(entity, entry).filter { hasChanged(types[it], row[it], loaded[it], session) }
         // Two locators of one large object are never equal, so they prove no change.
         val proven = changed.filterNot { row[it] is Blob || row[it] is Clob }
@@ -151,12 +155,29 @@ internal class ViewEntities private constructor() {
         return true
     }
 
+    /**
+     * Updates the older entities that a query of these tables may return, and those that the program has changed. A
+     * flush writes all of their columns, after which no lookup could see what the old values have replaced.
+     */
+    private fun updateBeforeFlush(session: SessionImplementor, tables: Set<String>) {
+        val grant = newestHeld()?.takeUnless { isReading } ?: return
+        val entries: Array<out Map.Entry<Any, EntityEntry>> =
+            session.persistenceContextInternal.reentrantSafeEntityEntries()
+        val older = entries.filter { isOlder(it.value, grant) }
+        val queried = older.filter { it.value.persister.synchronizedQuerySpaces.any(tables::contains) }
+        if (queried.size <= MAX_ROWS_PER_QUERY) for ((entity, entry) in queried) update(entity, entry, session)
+        for ((entity, entry) in older) {
+            if (entry !in stale && isOlder(entry, grant) && isDirty(entity, entry)) update(entity, entry, session)
+        }
+    }
+
     /** Refuses a stale entity. In a transaction, only the commit fails, as the program may still refresh the entity. */
-    private fun refuse(entity: Any, grant: Grant, session: SessionImplementor) {
+    private fun refuse(entity: Any, entry: EntityEntry, grant: Grant, session: SessionImplementor) {
         val check = object : TransactionSynchronization {
             override fun beforeCommit(readOnly: Boolean) {
-                val entry = session.persistenceContextInternal.getEntry(entity)
-                if (entry != null && isOlder(entry, grant)) throw staleError(grant.lockName, entry)
+                // The program may have used an entity that has left the session since.
+                val current = session.persistenceContextInternal.getEntry(entity)
+                if (current == null || current in stale) throw staleError(grant.lockName, entry)
             }
         }
         val canWait = session.isTransactionInProgress && TransactionSynchronizationManager.isSynchronizationActive()
@@ -164,7 +185,7 @@ internal class ViewEntities private constructor() {
     }
 
     /** Hibernate has listeners only for all sessions of a factory. This one ignores those that have seen no acquire. */
-    private object Listener : LoadEventListener, PostLoadEventListener, AutoFlushEventListener {
+    private object Listener : LoadEventListener, PostLoadEventListener, AutoFlushEventListener, FlushEventListener {
         override fun onPostLoad(event: PostLoadEvent) {
             val view = views.get()?.get(event.session) ?: return
             val entry = event.session.persistenceContextInternal.getEntry(event.entity)
@@ -182,20 +203,16 @@ internal class ViewEntities private constructor() {
             val grant = view.newestHeld()?.takeIf { view.isOlder(entry, it) } ?: return
             val exists = view.update(entity, entry, event.session)
             if (isFind && !exists) event.result = null
-            if (isFind && exists && entry in view.stale) view.refuse(entity, grant, event.session)
+            if (isFind && exists && entry in view.stale) view.refuse(entity, entry, grant, event.session)
         }
 
         /** Precedes a query in a transaction. It shows only the query's tables, not its result, so none is refused. */
         override fun onAutoFlush(event: AutoFlushEvent) {
-            val view = views.get()?.get(event.session)?.takeUnless { it.isReading } ?: return
-            val grant = view.newestHeld() ?: return
-            val context = event.session.persistenceContextInternal
-            val entries: Array<out Map.Entry<Any, EntityEntry>> = context.reentrantSafeEntityEntries()
-            val older = entries.filter { (_, entry) ->
-                view.isOlder(entry, grant) && entry.persister.synchronizedQuerySpaces.any(event.querySpaces::contains)
-            }
-            if (older.size > MAX_ROWS_PER_QUERY) return
-            for ((entity, entry) in older) view.update(entity, entry, event.session)
+            views.get()?.get(event.session)?.updateBeforeFlush(event.session, event.querySpaces)
+        }
+
+        override fun onFlush(event: FlushEvent) {
+            views.get()?.get(event.session)?.updateBeforeFlush(event.session, emptySet())
         }
     }
 
@@ -215,6 +232,7 @@ internal class ViewEntities private constructor() {
                     registry.getEventListenerGroup(EventType.LOAD).appendListener(Listener)
                     registry.getEventListenerGroup(EventType.POST_LOAD).prependListener(Listener)
                     registry.getEventListenerGroup(EventType.AUTO_FLUSH).prependListener(Listener)
+                    registry.getEventListenerGroup(EventType.FLUSH).prependListener(Listener)
                 }
             }
             return (views.get() ?: WeakHashMap<Any, ViewEntities>().also(views::set)).getOrPut(session, ::ViewEntities)
@@ -225,15 +243,25 @@ internal class ViewEntities private constructor() {
 /** The number of decimal places in the columns that Hibernate creates. */
 private const val DEFAULT_DECIMAL_SCALE = 2
 
-/** Returns the indexes of the loaded, updatable properties, but for those that neither a snapshot nor a query shows. */
+/** Returns the indexes of the loaded properties, but for those that neither a snapshot nor a plain query shows. */
 private fun comparable(entity: Any, entry: EntityEntry): List<Int> {
     val persister = entry.persister
     return persister.propertyTypes.indices.filter {
-        val key = (persister.getAttributeMapping(it) as? Association)?.foreignKeyDescriptor?.keyPart
+        val attribute = persister.getAttributeMapping(it)
+        val key = (attribute as? Association)?.foreignKeyDescriptor?.keyPart
         val isOpaque = partsOf(persister.propertyTypes[it]).any { part -> part.isCollectionType || part.isAnyType }
-        persister.propertyUpdateability[it] && !isOpaque &&
-            key !is EmbeddableValuedModelPart && Hibernate.isPropertyInitialized(entity, persister.propertyNames[it])
+        val isColumn = persister.propertyTypes[it] is BasicType<*> && attribute.attributeMetadata.isSelectable
+        (persister.propertyUpdateability[it] || isColumn) && !isOpaque && key !is EmbeddableValuedModelPart &&
+            entry.loadedState?.get(it) !== UNFETCHED_PROPERTY &&
+            Hibernate.isPropertyInitialized(entity, persister.propertyNames[it])
     }
+}
+
+/** Whether the program has changed an entity. Hibernate's own check fails for a reference to an unsaved one. */
+private fun isDirty(entity: Any, entry: EntityEntry): Boolean {
+    val loaded = entry.loadedState ?: return false
+    val values = entry.persister.getValues(entity)
+    return comparable(entity, entry).any { !entry.persister.propertyTypes[it].isSame(values[it], loaded[it]) }
 }
 
 private fun partsOf(type: Type): List<Type> =

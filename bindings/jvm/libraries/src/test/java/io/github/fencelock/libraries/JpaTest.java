@@ -20,6 +20,7 @@ import jakarta.persistence.Id;
 import jakarta.persistence.JoinColumn;
 import jakarta.persistence.Lob;
 import jakarta.persistence.ManyToOne;
+import jakarta.persistence.OneToMany;
 import jakarta.persistence.OneToOne;
 import jakarta.persistence.PostLoad;
 import jakarta.persistence.PostPersist;
@@ -44,6 +45,7 @@ import org.hibernate.annotations.AnyKeyJavaClass;
 import org.hibernate.annotations.DynamicUpdate;
 import org.hibernate.annotations.Filter;
 import org.hibernate.annotations.FilterDef;
+import org.hibernate.annotations.Formula;
 import org.hibernate.annotations.JdbcTypeCode;
 import org.hibernate.annotations.OptimisticLockType;
 import org.hibernate.annotations.OptimisticLocking;
@@ -203,6 +205,23 @@ class JpaTest {
     int taken;
   }
 
+  @Entity(name = "Shelf")
+  static class Shelf {
+    @Id int id;
+    @Column(updatable = false) int stock;
+    @Formula("2 * stock") int twice;
+
+    /** Hibernate gives each book a hidden property for this column, which no query can select. */
+    @OneToMany
+    @JoinColumn(name = "shelf", nullable = false)
+    Set<Book> books;
+  }
+
+  @Entity(name = "Book")
+  static class Book {
+    @Id int id;
+  }
+
   static class Jpa {
     @Bean
     LocalContainerEntityManagerFactoryBean entities(Environment environment) {
@@ -211,7 +230,7 @@ class JpaTest {
       factory.setDataSource(new DriverManagerDataSource(url));
       factory.setJpaVendorAdapter(new HibernateJpaVendorAdapter());
       var types = Stream.of(Seat.class, Account.class, Terms.class, Limit.class, Ledger.class, Stock.class,
-          Remark.class, Purse.class, Letter.class, Price.class, Offer.class);
+          Remark.class, Purse.class, Letter.class, Price.class, Offer.class, Shelf.class, Book.class);
       factory.setManagedTypes(PersistenceManagedTypes.of(types.map(Class::getName).toArray(String[]::new)));
       factory.setJpaPropertyMap(
           Map.of("hibernate.hbm2ddl.auto", "create", "hibernate.type.json_format_mapper", new CoinsColumn()));
@@ -421,6 +440,60 @@ class JpaTest {
       request.depositElsewhere();
       request.commitLocked(() -> request.find(1).balance++);
       assertThat(request.stored("balance, note")).containsExactly(11, "ours");
+    });
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {"flush", "native query", "query of other changes", "commit"})
+  void aFlushBeforeTheFindWritesNoOldValues(String cause) {
+    inRequest(request -> {
+      request.find(1).note = "ours";
+      request.depositElsewhere();
+      request.locked(() -> {
+        request.commit(() -> {
+          switch (cause) {
+            case "flush" -> request.entities.flush();
+            case "native query" -> request.entities.createNativeQuery("SELECT 1").getSingleResult();
+            case "query of other changes" -> {
+              request.entities.find(Stock.class, 1).total++;
+              request.entities.createQuery("from Stock", Stock.class).getResultList();
+            }
+            default -> {}
+          }
+        });
+        request.commit(() -> request.find(1).balance++);
+      });
+      assertThat(request.stored("balance, note")).containsExactly(11, "ours");
+    });
+  }
+
+  @Test
+  void aFindUpdatesWhatOnlyTheDatabaseWrites() {
+    inRequest(request -> {
+      request.other.execute("INSERT INTO Shelf (id, stock) VALUES (1, 1)");
+      request.other.execute("INSERT INTO Book (id, shelf) VALUES (1, 1)");
+      request.entities.find(Shelf.class, 1);
+      request.entities.find(Book.class, 1);
+      request.other.execute("UPDATE Shelf SET stock = 2");
+      request.commitLocked(() -> {
+        Shelf shelf = request.entities.find(Shelf.class, 1);
+        assertThat(List.of(shelf.stock, shelf.twice)).containsExactly(2, 4);
+        assertThat(request.entities.find(Book.class, 1)).isNotNull();
+      });
+    });
+  }
+
+  @Test
+  void aClearedSessionStillRefusesItsStaleFind() {
+    inRequest(request -> {
+      request.entities.find(Ledger.class, 1);
+      request.other.execute("UPDATE Ledger SET total = 10, version = 1");
+      request.assertRefused(() -> {
+        int total = request.entities.find(Ledger.class, 1).total;
+        request.entities.createQuery("update Ledger set total = ?1").setParameter(1, total + 1).executeUpdate();
+        request.entities.clear();
+      });
+      assertThat(request.other.queryForObject("SELECT total FROM Ledger", Integer.class)).isEqualTo(10);
     });
   }
 
