@@ -188,6 +188,18 @@ class TestTransactions < Minitest::Test
     assert_equal 5, rows
   end
 
+  def test_a_write_that_rails_takes_for_a_read_counts_in_a_protected_transaction
+    sql = "WITH one AS (SELECT 1) INSERT INTO rows (test) VALUES ('#{@id}')"
+    [-> { connection.execute(sql) }, -> { connection.raw_connection.exec(sql) }].each do |insert|
+      assert(preventing_writes { kept_after? { insert.call } })
+      connection.throw_away!
+      assert_raises(Fencelock::LockLostError) { preventing_writes { refute(kept_after? { read }).then { insert.call } } }
+    end
+    assert_equal 2, rows
+  ensure
+    connection.throw_away!
+  end
+
   def test_a_transaction_keeps_a_lock_if_its_protection_is_lifted_at_the_release
     preventing_writes do
       lease = @client.lock("a").acquire

@@ -11,6 +11,8 @@ module Fencelock
                      (?:\b[\w\s,]*\bREAD\s+ONLY|_READ_ONLY\s*(?:=|TO)\s*'?(?:on|true|yes|1))\b}imx
       # SQL that may undo {READ_ONLY}, as the end of the program's own savepoint does.
       READ_WRITE = /READ\s+WRITE|transaction_read_only\W*(?:=|TO\b)|\b(?:ROLLBACK|RELEASE)\b(?!.*active_record_)/i
+      # A change behind a `WITH`, which Active Record takes for a read, and so doesn't prevent.
+      HIDDEN_WRITE = /\bWITH\b.*\b(?:INSERT|DELETE|MERGE|(?<!FOR )(?<!KEY )UPDATE)\b/im
 
       # The names of the statements by which Active Record reads the schema, and begins a transaction just before that.
       INTERNAL_NAMES = %w[SCHEMA TRANSACTION].freeze
@@ -107,12 +109,11 @@ module Fencelock
       # A transaction that began in `while_preventing_writes` can lift that protection. Its write may then rest on what
       # it has read under a lock that it did not keep, so it must not commit.
       def note_protected_use(sql)
-        return @protected_read_at = Usage.now if read_only?
+        may_write = !sql.is_a?(String) || @connection.write_query?(sql) || HIDDEN_WRITE.match?(sql.b)
+        return @protected_read_at = Usage.now if read_only?(!may_write && @connection.preventing_writes?)
 
         @used_at = Usage.now
-        return unless @freed_name && sql && @connection.write_query?(sql)
-
-        TransactionLeases.start(@protected_transaction).freed_name = @freed_name
+        TransactionLeases.start(@protected_transaction).freed_name = @freed_name if @freed_name && may_write
       end
 
       # Whether the program has a `raw_connection` that is not watched. One from before the hooks shows only in that it
