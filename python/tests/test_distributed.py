@@ -1,3 +1,4 @@
+import asyncio
 import gc
 import logging
 import os
@@ -677,6 +678,51 @@ def test_a_failed_job_frees_no_lease_of_a_generator_in_its_thread(name: str, tex
     assert not lock.locked()
 
 
+def test_a_failure_counts_until_the_callers_next_acquire_of_that_object(name: str) -> None:
+    lock = DistributedLock(name)
+    request = holding(lock)
+    Context().run(next, request)
+    assert not lock.acquire(blocking=False)
+    with DistributedLock(f"{name}-audit"):
+        pass
+    for _ in range(2):
+        assert not lock.owned()
+        with pytest.raises(fencelock.NotHeldError):
+            lock.release()
+    request.close()
+    assert lock.acquire()
+    assert lock.release()
+
+
+def test_a_consumer_that_fails_releases_what_its_generator_has_claimed(name: str) -> None:
+    lock = DistributedLock(name)
+
+    def consume(claims: Iterator[bool]) -> None:
+        for _ in claims:
+            try:
+                int("no number")
+            finally:
+                lock.release()
+
+    with pytest.raises(ValueError, match="no number"):
+        consume(one.acquire() for one in [lock])
+    assert not lock.locked()
+
+
+def test_a_task_releases_what_a_helper_of_its_parent_has_acquired(name: str) -> None:
+    lock = DistributedLock(name)
+
+    async def call(function: Callable[[], bool]) -> bool:
+        return function()
+
+    async def main() -> None:
+        assert await call(lock.acquire)
+        assert not in_thread(lambda: lock.acquire(blocking=False))
+        assert await asyncio.create_task(call(lock.release))
+
+    asyncio.run(main())
+
+
 @pytest.mark.parametrize("is_shared", [False, True])
 @pytest.mark.parametrize("is_elsewhere", [False, True])
 def test_a_generator_that_is_dropped_releases_its_lease(
@@ -694,9 +740,12 @@ def test_a_generator_that_is_dropped_releases_its_lease(
 def test_a_caller_may_give_up_its_generators_lease_for_a_while(name: str) -> None:
     lock = DistributedLock(name)
     with contextmanager(holding)(lock):
-        lock.release()
-        assert not lock.locked()
-        lock.acquire()
+        try:
+            int("no number")
+        except ValueError:
+            lock.release()
+            assert not lock.locked()
+            lock.acquire()
     assert not lock.locked()
 
 

@@ -316,7 +316,7 @@ class DistributedLock:
         # Call no function from here on: Python may raise KeyboardInterrupt after any call, and the
         # lock would then stay held.
         lease._native.work = hold.work
-        hold.lease, hold.was_granted, hold.caller.failed_at = lease, True, None
+        hold.lease, hold.outcome.has_failed = lease, False
         cell.hold, owners.sole = hold, None if owners.is_shared else hold
         acquired[lock._key] = entry
         return True

@@ -42,12 +42,10 @@ if TYPE_CHECKING:
 class _Caller:
     """A thread, task or greenlet in one context. A pool runs each request in another context."""
 
-    __slots__ = ("failed_at", "id")
+    __slots__ = ("__weakref__", "id")
 
     def __init__(self, caller_id: CallerId) -> None:
         self.id = caller_id
-        # The `Owners.identity` of the last acquire, unless that has succeeded.
-        self.failed_at: object = None
 
 
 _caller: ContextVar[_Caller | None] = ContextVar("fencelock.caller", default=None)
@@ -59,6 +57,12 @@ def _this_caller() -> _Caller:
     if caller is None or caller.id != caller_id:
         _caller.set(caller := _Caller(caller_id))
     return caller
+
+
+class _Outcome:
+    """Whether an acquire has failed, as it counts until its grant."""
+
+    has_failed = True
 
 
 class Hold:
@@ -73,8 +77,8 @@ class Hold:
         "key",
         "lease",
         "number",
+        "outcome",
         "waits",
-        "was_granted",
         "work",
     )
 
@@ -90,7 +94,7 @@ class Hold:
         self.number = 0
         self.work = _work.current_work(self.caller.id)
         self.lease: Lease | None = None
-        self.was_granted = False
+        self.outcome = _Outcome()
         self.is_of_block = False
 
     def is_held(self) -> bool:
@@ -101,6 +105,10 @@ class Hold:
         """Returns the innermost of its generators that has not ended, or None."""
         alive = (generator() for generator in self.generators.values())
         return next((one for one in alive if _read_state(one, "frame")), None)
+
+    def is_only_of(self, caller: _Caller) -> bool:
+        """Whether this caller has acquired, and not for a generator that is suspended now."""
+        return self.caller is caller and not _read_state(self.find_generator(), "suspended")
 
     def take_lease(self) -> Lease | None:
         """Ends the hold, and returns its lease."""
@@ -176,7 +184,6 @@ class Owners:
 
     Attributes:
         cells: The hold of each thread and greenlet.
-        identity: Stands for this object where a reference must not keep its leases alive.
         is_shared: Whether the object has ever had two callers at a time.
         sole: The hold that any thread may release, if there is one.
     """
@@ -186,25 +193,26 @@ class Owners:
         "_by_generator",
         "_callers",
         "_calls",
+        "_outcomes",
         "cells",
-        "identity",
         "is_shared",
         "sole",
     )
 
     def __init__(self, thread_local: bool) -> None:
         self.cells = Cells(thread_local)
-        self.identity = object()
         self.is_shared = False
         self.sole: Hold | None = None
         self._by_generator: WeakKeyDictionary[object, Hold] | None = None
         self._callers: set[_Caller] = set()
         self._calls = 0
+        # How each caller's last acquire has ended. A hold would keep its caller alive.
+        self._outcomes: WeakKeyDictionary[_Caller, _Outcome] = WeakKeyDictionary()
 
     def begin_acquire(self, hold: Hold, frame: FrameType | None) -> Entry:
         """Notes a call of `acquire`. Returns its entry for `acquired`, to add after the grant."""
         hold.number = self._calls = self._calls + 1
-        hold.caller.failed_at = self.identity
+        self._outcomes[hold.caller] = hold.outcome
         if not self.is_shared:
             self._callers.add(hold.caller)
             if len(self._callers) > 1:
@@ -226,7 +234,6 @@ class Owners:
         elif self.cells.thread_local:
             caller = _this_caller()
             hold = self._find_own(key, caller, frame)
-            caller.failed_at = None
             if hold is not None and hold.caller is not caller and not hold.is_of_block:
                 self._callers.discard(hold.caller)
         else:
@@ -235,8 +242,16 @@ class Owners:
 
     def find_lease(self, key: LockKey, frame: FrameType) -> Lease | None:
         """Returns the lease of the generator around this frame, or else that of the thread."""
-        own = self._find_by_generator(key, frame) if self.cells.thread_local else None
-        return self.cells.for_caller().lease if own is None or own.lease is None else own.lease
+        hold = self.cells.for_caller().hold
+        if self.cells.thread_local:
+            if (own := self._find_by_generator(key, frame)) and own.lease is not None:
+                return own.lease
+            if hold and self._has_failed(caller := _this_caller()) and not hold.is_only_of(caller):
+                return None
+        return None if hold is None else hold.lease
+
+    def _has_failed(self, caller: _Caller) -> bool:
+        return caller in self._outcomes and self._outcomes[caller].has_failed
 
     def _find_by_generator(self, key: LockKey, frame: FrameType | None) -> Hold | None:
         if self._by_generator is None:
@@ -254,18 +269,18 @@ class Owners:
         own = self._find_by_generator(key, frame)
         if own is not None and own.lease is not None:
             return own
-        has_failed = caller.failed_at is self.identity or (own is not None and not own.was_granted)
-        code, has_error = frame and frame.f_code, sys.exception() is not None
+        has_failed = self._has_failed(caller) or (own is not None and own.outcome.has_failed)
+        code = frame and frame.f_code
         for hold in (self.cells.for_caller().hold, None if self.is_shared else self.sole):
             if hold is not None and hold.lease is not None:
-                if hold.caller is caller:
-                    is_suspended = _read_state(hold.find_generator(), "suspended")
-                    return None if is_suspended and (has_failed or has_error) else hold
-                is_by_pool = hold.code is None or "acquire" not in hold.code.co_names
+                is_direct = hold.code is not None and "acquire" in hold.code.co_names
+                is_by_pool = not (is_direct or hold.generators)
                 has_rival = is_by_pool and hold.number != self._calls
-                is_failing = has_error and not is_by_pool
-                has_skipped = _does_both(code) and (is_failing or _does_both(hold.code))
-                return None if has_failed or has_skipped or has_rival else hold
+                is_failing = not is_by_pool and sys.exception() is not None
+                is_foreign = hold.caller is not caller and _does_both(hold.code)
+                has_skipped = _does_both(code) and (is_failing or is_foreign)
+                is_in_doubt = has_failed or has_skipped or has_rival
+                return None if is_in_doubt and not hold.is_only_of(caller) else hold
         return None
 
     def _find_discarded(self, key: LockKey) -> Hold | None:
@@ -299,8 +314,9 @@ def _read_state(generator: object, name: str) -> bool:
 
 
 def _does_both(code: CodeType | None) -> bool:
-    """Whether a function has both calls, as in `try: parse(); acquire() … finally: release()`."""
-    return code is not None and "acquire" in code.co_names and "release" in code.co_names
+    """Whether a function has the calls of `try: parse(); acquire() … finally: release()`."""
+    names = code.co_names if code else ()
+    return "release" in names and "acquire" in names[: names.index("release")]
 
 
 def _handle_discard(key: LockKey, discarded: ref[Owners]) -> None:
