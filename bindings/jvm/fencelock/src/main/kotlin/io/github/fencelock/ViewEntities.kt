@@ -64,7 +64,10 @@ internal class ViewEntities private constructor() {
     private val readTimes = WeakHashMap<EntityEntry, Long>()
 
     /** The entities that have missed a change, until their refresh. A flush may erase the evidence from the row. */
-    private val stale = WeakHashMap<EntityEntry, Unit>()
+    private val stale = WeakHashMap<EntityEntry, WeakReference<Any>>()
+
+    /** Each entity's loaded state when its row was last read for a flush. The flush replaces that array. */
+    private val awaitingFlush = WeakHashMap<EntityEntry, WeakReference<Any>>()
 
     /** Whether [select] is running its query, which is no lookup of the program. */
     private var isReading = false
@@ -118,19 +121,20 @@ internal class ViewEntities private constructor() {
     private fun update(entity: Any, entry: EntityEntry, session: SessionImplementor): Boolean {
         val persister = entry.persister
         val types = persister.propertyTypes
+        val updatable = persister.propertyUpdateability
         val values: Array<Any?> = persister.getValues(entity)
         val loaded: Array<Any?> = entry.loadedState ?: values
         val row: Array<Any?> =
             withLobs(types, session) { persister.getDatabaseSnapshot(entry.id, session) } ?: return false
         // A snapshot has null for what is embedded or not updatable, and ignores an `@SQLRestriction`.
-        val missing =
-            comparable(entity, entry).filter { types[it] is ComponentType || !persister.propertyUpdateability[it] }
+        val missing = comparable(entity, entry).filter { types[it] is ComponentType || !updatable[it] }
         val needsQuery = missing.isNotEmpty() || persister.hasWhereRestrictions()
         val found = if (needsQuery) withLobs(types, session) { select(entity, entry, missing, session) } else null
         missing.forEachIndexed { column, index -> row[index] = if (found == null) loaded[index] else found[column] }
         val changed = comparable(entity, entry).filter { hasChanged(types[it], row[it], loaded[it], session) }
-        // Two locators of one large object are never equal, so they prove no change.
-        val proven = changed.filterNot { row[it] is Blob || row[it] is Clob }
+        // Two locators of one large object are never equal, so they prove no change. Nor does a column that the entity
+        // doesn't write, which the session's own statement may have set.
+        val proven = changed.filter { updatable[it] && row[it] !is Blob && row[it] !is Clob }
         // A hidden row without a visible change is refused: the program may have hidden it, and expect to find it.
         val isHidden = needsQuery && found == null
         if (isHidden && proven.isNotEmpty()) return false
@@ -138,7 +142,8 @@ internal class ViewEntities private constructor() {
         // loaded state, which would tell the program's changes from those of the row.
         val version = persister.versionMapping?.versionAttribute?.stateArrayPosition ?: -1
         val isFixed = persister.optimisticLockStyle().isAllOrDirty || entry.loadedState == null || version in changed
-        val plain = changed.filter { !isFixed && isReplaceable(types[it], loaded[it], values[it], session) }
+        val plain =
+            changed.filter { !updatable[it] || (!isFixed && isReplaceable(types[it], loaded[it], values[it], session)) }
         for (index in plain) {
             val type = types[index]
             val value = when {
@@ -150,7 +155,7 @@ internal class ViewEntities private constructor() {
         }
         // What `@PostLoad` has derived is now old, and a second call could overwrite the program's changes.
         val derives = session.factory.eventEngine.callbackRegistry.hasRegisteredCallbacks(entity.javaClass, POST_LOAD)
-        if (isHidden || proven.any { derives || it !in plain }) stale[entry] = Unit
+        if (isHidden || proven.any { derives || it !in plain }) stale[entry] = WeakReference(entity)
         if (entry !in stale) readTimes[entry] = System.nanoTime()
         return true
     }
@@ -167,17 +172,18 @@ internal class ViewEntities private constructor() {
         val queried = older.filter { it.value.persister.synchronizedQuerySpaces.any(tables::contains) }
         if (queried.size <= MAX_ROWS_PER_QUERY) for ((entity, entry) in queried) update(entity, entry, session)
         for ((entity, entry) in older) {
-            if (entry !in stale && isOlder(entry, grant) && isDirty(entity, entry)) update(entity, entry, session)
+            // Most queries flush nothing, so a batch with a lock for each row would read all earlier rows again.
+            if (awaitingFlush[entry]?.get() === entry.loadedState || !isDirty(entity, entry)) continue
+            awaitingFlush[entry] = WeakReference(entry.loadedState)
+            if (isOlder(entry, grant)) update(entity, entry, session)
         }
     }
 
     /** Refuses a stale entity. In a transaction, only the commit fails, as the program may still refresh the entity. */
-    private fun refuse(entity: Any, entry: EntityEntry, grant: Grant, session: SessionImplementor) {
+    private fun refuse(entry: EntityEntry, grant: Grant, session: SessionImplementor) {
         val check = object : TransactionSynchronization {
             override fun beforeCommit(readOnly: Boolean) {
-                // The program may have used an entity that has left the session since.
-                val current = session.persistenceContextInternal.getEntry(entity)
-                if (current == null || current in stale) throw staleError(grant.lockName, entry)
+                if (entry in stale) throw staleError(grant.lockName, entry)
             }
         }
         val canWait = session.isTransactionInProgress && TransactionSynchronizationManager.isSynchronizationActive()
@@ -190,7 +196,8 @@ internal class ViewEntities private constructor() {
             val view = views.get()?.get(event.session) ?: return
             val entry = event.session.persistenceContextInternal.getEntry(event.entity)
             view.readTimes[entry] = System.nanoTime()
-            view.stale.remove(entry)
+            // A refresh gives the entity a new entry.
+            view.stale.values.removeIf { it.get() === event.entity }
         }
 
         /** Follows a `find`, or a `getReference`. That one is never refused, as it often serves only as a key. */
@@ -203,7 +210,7 @@ internal class ViewEntities private constructor() {
             val grant = view.newestHeld()?.takeIf { view.isOlder(entry, it) } ?: return
             val exists = view.update(entity, entry, event.session)
             if (isFind && !exists) event.result = null
-            if (isFind && exists && entry in view.stale) view.refuse(entity, entry, grant, event.session)
+            if (isFind && exists && entry in view.stale) view.refuse(entry, grant, event.session)
         }
 
         /** Precedes a query in a transaction. It shows only the query's tables, not its result, so none is refused. */

@@ -210,11 +210,17 @@ class JpaTest {
     @Id int id;
     @Column(updatable = false) int stock;
     @Formula("2 * stock") int twice;
+    @Transient boolean isNew = true;
 
     /** Hibernate gives each book a hidden property for this column, which no query can select. */
     @OneToMany
     @JoinColumn(name = "shelf", nullable = false)
     Set<Book> books;
+
+    @PostLoad
+    void loaded() {
+      isNew = false;
+    }
   }
 
   @Entity(name = "Book")
@@ -481,6 +487,34 @@ class JpaTest {
         assertThat(request.entities.find(Book.class, 1)).isNotNull();
       });
     });
+  }
+
+  @Test
+  void aRefreshLiftsTheRefusalForGood() {
+    inRequest(request -> {
+      Ledger ledger = request.entities.find(Ledger.class, 1);
+      request.other.execute("UPDATE Ledger SET total = 10, version = 1");
+      request.commitLocked(() -> {
+        request.entities.refresh(request.entities.find(Ledger.class, 1));
+        ledger.total++;
+        request.entities.flush();
+        request.entities.clear();
+      });
+      assertThat(request.other.queryForObject("SELECT total FROM Ledger", Integer.class)).isEqualTo(11);
+    });
+  }
+
+  @Test
+  void anUnflushedChangeIsReadOnceForAllLocks() {
+    inRequest(request -> request.commit(() -> {
+      request.entities.find(Stock.class, 1).total++;
+      var counts = Stream.of("a", "b").map(name -> request.statementsOf(() -> {
+        try (var _ = request.client.lock(name).acquireAsync().join()) {
+          request.entities.createQuery("from Book", Book.class).getResultList();
+        }
+      }));
+      assertThat(counts).containsExactly(2L, 1L);
+    }));
   }
 
   @Test
