@@ -200,6 +200,11 @@ class TestTransactions < Minitest::Test
     connection.throw_away!
   end
 
+  def test_a_read_that_only_mentions_a_write_keeps_nothing_in_a_protected_transaction
+    sql = "WITH one AS (SELECT 'update' AS \"delete\") SELECT id FROM rows, one FOR\n UPDATE /*action='update'*/ -- merge"
+    refute(preventing_writes { kept_after? { connection.execute(sql) } })
+  end
+
   def test_a_transaction_keeps_a_lock_if_its_protection_is_lifted_at_the_release
     preventing_writes do
       lease = @client.lock("a").acquire
