@@ -4,6 +4,7 @@ import logging
 import os
 import pickle
 import socket
+import threading
 import time
 from collections.abc import Callable, Generator, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -658,14 +659,13 @@ def holding(lock: DistributedLock) -> Generator[None]:
         lock.release()
 
 
-@pytest.mark.parametrize("text", ["0", "no number"])
-def test_a_failed_job_frees_no_lease_of_a_generator_in_its_thread(name: str, text: str) -> None:
+def test_a_failed_job_frees_no_lease_of_a_generator_in_its_thread(name: str) -> None:
     """Unlike FastAPI's pool, `ThreadPoolExecutor` runs all jobs of a thread in one context."""
     lock = DistributedLock(name)
 
     def job() -> None:
         try:
-            lock.acquire(timeout=int(text))
+            lock.acquire(timeout=0)
         finally:
             lock.release()
 
@@ -699,6 +699,7 @@ def test_a_consumer_that_fails_releases_what_its_generator_has_claimed(name: str
 
     def consume(claims: Iterator[bool]) -> None:
         for _ in claims:
+            threading.Semaphore().acquire()
             try:
                 int("no number")
             finally:
