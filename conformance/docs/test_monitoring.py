@@ -86,7 +86,11 @@ def service(on: Stack, url: str) -> Iterator[fencelock.Client]:
     provider = MeterProvider([reader], Resource.create({"service.name": "shop"}))
     fencelock.otel.instrument(meter_provider=provider)
     over = threading.Event()
-    expected = (fencelock.AcquireTimeoutError, fencelock.UnavailableError)
+    expected = (
+        fencelock.AcquireTimeoutError,
+        fencelock.UnavailableError,
+        fencelock.UnsupportedError,
+    )
 
     def work(kind: str, names: int, number: int) -> None:
         chance = random.Random(f"{SEED}-{number}")
@@ -181,6 +185,14 @@ def empty_queries(on: Stack) -> list[str]:
     return [query for query in queries if not on.query(query)]
 
 
+def refusal(client: fencelock.Client) -> Exception | None:
+    try:
+        client.lock("cart-probe", group="carts").acquire().release()
+    except fencelock.UnsupportedError as error:
+        return error
+    return None
+
+
 def trouble(on: Stack, client: fencelock.Client, url: str, folder: Path) -> None:
     def job(name: str, lock: str, *command: str) -> list[str]:
         options = [f"--url={url}", f"--metrics={folder}/{name}.prom"]
@@ -210,6 +222,8 @@ def trouble(on: Stack, client: fencelock.Client, url: str, folder: Path) -> None
         admin.config_set("maxmemory", "1gb", "maxmemory-policy", "allkeys-lru")
         expect(on, "ServerMayEvict")
         admin.config_set("maxmemory-policy", "noeviction")
+        # A holder may have noticed the policy. Its client asks again only after a refused call.
+        wait_until(lambda: refusal(client), "the client accepts the server again")
         assert subprocess.run(job("import", "import", "-n", "true")).returncode == 75
         lease = client.lock("cart-forced", group="carts").acquire()
         client.force_release(lease.name)
