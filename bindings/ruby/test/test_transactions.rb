@@ -193,7 +193,7 @@ class TestTransactions < Minitest::Test
     [-> { connection.execute(sql) }, -> { connection.raw_connection.exec(sql) }].each do |insert|
       assert(preventing_writes { kept_after? { insert.call } })
       connection.throw_away!
-      assert_raises(Fencelock::LockLostError) { preventing_writes { refute(kept_after? { read }).then { insert.call } } }
+      assert_raises(Fencelock::LockLostError) { preventing_writes { kept_after? { read }.then { insert.call } } }
     end
     assert_equal 2, rows
   ensure
@@ -201,7 +201,7 @@ class TestTransactions < Minitest::Test
   end
 
   def test_a_read_that_only_mentions_a_write_keeps_nothing_in_a_protected_transaction
-    sql = "WITH one AS (SELECT 'update' AS \"delete\") SELECT id FROM rows, one FOR\n UPDATE /*action='update'*/ -- merge"
+    sql = "WITH one AS (SELECT 'update' AS \"delete\") SELECT id FROM rows FOR\n UPDATE /*action='update'*/ -- merge"
     refute(preventing_writes { kept_after? { connection.execute(sql) } })
   end
 

@@ -464,7 +464,7 @@ class JpaTest {
               request.entities.find(Stock.class, 1).total++;
               request.entities.createQuery("from Stock", Stock.class).getResultList();
             }
-            default -> {}
+            default -> assertThat(cause).isEqualTo("commit");
           }
         });
         request.commit(() -> request.find(1).balance++);
