@@ -143,7 +143,8 @@ public class Lock private constructor(
      * or if the value is mutable, as is an embedded object that is no record. Unless the program refreshes the entity,
      * the commit then throws an `OptimisticLockingFailureException`. Outside a transaction, the `find` throws it. A row
      * that an `@SQLRestriction` hides is not found, or is refused if none of its properties has changed. A converted or
-     * JSON value has changed if both `equals` and its stored form say so. A column that is not updatable is always set.
+     * JSON value has changed if both `equals` and its stored form say so. A column that is not updatable is always set,
+     * and never refused. What `@PostLoad` has derived from it stays stale.
      *
      * `getReference` and a flush of its changes update an entity, too, as does a JPQL or criteria query in a
      * transaction if the session has at most 20 older entities of its tables. None is ever refused, so where an update

@@ -162,20 +162,23 @@ internal class ViewEntities private constructor() {
 
     /**
      * Updates the older entities that a query of these tables may return, and those that the program has changed. A
-     * flush writes all of their columns, after which no lookup could see what the old values have replaced.
+     * flush writes all of their columns, after which no lookup could see what the old values have replaced. `tables` is
+     * null for a flush without a query.
      */
-    private fun updateBeforeFlush(session: SessionImplementor, tables: Set<String>) {
+    private fun updateBeforeFlush(session: SessionImplementor, tables: Set<String>?) {
         val grant = newestHeld()?.takeUnless { isReading } ?: return
         val entries: Array<out Map.Entry<Any, EntityEntry>> =
             session.persistenceContextInternal.reentrantSafeEntityEntries()
-        val older = entries.filter { isOlder(it.value, grant) }
-        val queried = older.filter { it.value.persister.synchronizedQuerySpaces.any(tables::contains) }
-        if (queried.size <= MAX_ROWS_PER_QUERY) for ((entity, entry) in queried) update(entity, entry, session)
-        for ((entity, entry) in older) {
-            // Most queries flush nothing, so a batch with a lock for each row would read all earlier rows again.
-            if (awaitingFlush[entry]?.get() === entry.loadedState || !isDirty(entity, entry)) continue
-            awaitingFlush[entry] = WeakReference(entry.loadedState)
-            if (isOlder(entry, grant)) update(entity, entry, session)
+        val queried = entries.filter { it.value.persister.synchronizedQuerySpaces.any(tables.orEmpty()::contains) }
+        val older = queried.filter { isOlder(it.value, grant) }
+        if (older.size <= MAX_ROWS_PER_QUERY) for ((entity, entry) in older) update(entity, entry, session)
+        // Most queries flush nothing, and a batch with a lock for each row must not read all earlier rows at each one.
+        val isCertain by lazy {
+            tables == null || queried.any { (entity, entry) -> !entry.isExistsInDatabase || isDirty(entity, entry) }
+        }
+        for ((entity, entry) in entries.filter { isOlder(it.value, grant) && isDirty(it.key, it.value) }) {
+            val wasRead = awaitingFlush.put(entry, WeakReference(entry.loadedState))?.get() === entry.loadedState
+            if (!wasRead || isCertain) update(entity, entry, session)
         }
     }
 
@@ -219,7 +222,7 @@ internal class ViewEntities private constructor() {
         }
 
         override fun onFlush(event: FlushEvent) {
-            views.get()?.get(event.session)?.updateBeforeFlush(event.session, emptySet())
+            views.get()?.get(event.session)?.updateBeforeFlush(event.session, null)
         }
     }
 

@@ -504,6 +504,30 @@ class JpaTest {
     });
   }
 
+  @ParameterizedTest
+  @ValueSource(booleans = {false, true})
+  void aFlushUnderALaterLockReadsTheRowAgain(boolean isByQuery) {
+    inRequest(request -> {
+      request.commit(() -> {
+        request.find(1).note = "ours";
+        try (var _ = request.client.lock("books").acquireAsync().join()) {
+          request.entities.createQuery("from Book", Book.class).getResultList();
+        }
+        request.depositElsewhere();
+        request.locked(() -> {
+          request.entities.persist(new Letter());
+          if (isByQuery) {
+            request.entities.createQuery("from Letter", Letter.class).getResultList();
+          } else {
+            request.entities.flush();
+          }
+          request.find(1).balance++;
+        });
+      });
+      assertThat(request.stored("balance, note")).containsExactly(11, "ours");
+    });
+  }
+
   @Test
   void anUnflushedChangeIsReadOnceForAllLocks() {
     inRequest(request -> request.commit(() -> {
