@@ -189,7 +189,7 @@ class TestTransactions < Minitest::Test
   end
 
   def test_a_write_that_rails_takes_for_a_read_counts_in_a_protected_transaction
-    sql = "WITH one AS (SELECT 1) INSERT INTO rows (test) VALUES ('#{@id}')"
+    sql = "WITH one AS (SELECT E'O\\'Brien') INSERT INTO rows (test) VALUES ('#{@id}')"
     [-> { connection.execute(sql) }, -> { connection.raw_connection.exec(sql) }].each do |insert|
       assert(preventing_writes { kept_after? { insert.call } })
       connection.throw_away!
@@ -202,7 +202,9 @@ class TestTransactions < Minitest::Test
 
   def test_a_read_that_only_mentions_a_write_keeps_nothing_in_a_protected_transaction
     sql = "WITH one AS (SELECT 'update' AS \"delete\") SELECT id FROM rows FOR\n UPDATE /*action='update'*/ -- merge"
-    refute(preventing_writes { kept_after? { connection.execute(sql) } })
+    [sql, "SELECT $$with update, set$$"].each do |text|
+      refute(preventing_writes { kept_after? { connection.execute(text) } })
+    end
   end
 
   def test_a_transaction_keeps_a_lock_if_its_protection_is_lifted_at_the_release

@@ -11,8 +11,9 @@ module Fencelock
                      (?:\b[\w\s,]*\bREAD\s+ONLY|_READ_ONLY\s*(?:=|TO)\s*'?(?:on|true|yes|1))\b}imx
       # SQL that may undo {READ_ONLY}, as the end of the program's own savepoint does.
       READ_WRITE = /READ\s+WRITE|transaction_read_only\W*(?:=|TO\b)|\b(?:ROLLBACK|RELEASE)\b(?!.*active_record_)/i
-      # Captures a change outside literals and comments. Behind a `WITH`, Active Record takes one for a read.
-      CHANGE = %r{'[^']*'|"[^"]*"|--[^\n]*|/\*.*?\*/|\b(?:FOR|KEY)\s+UPDATE|\b(INSERT|UPDATE|DELETE|MERGE)\b}im
+      # A change behind a `WITH`, which Active Record takes for a read. Literals count too, as their syntax varies.
+      HIDDEN_WRITE = %r{\A(?>[\s(]|/\*.*?\*/|--[^\n]*)*WITH\b.*
+                        \b(?:(?:INSERT|MERGE)\s+INTO|DELETE\s+FROM|UPDATE\s.*\bSET)\b}imx
 
       # The names of the statements by which Active Record reads the schema, and begins a transaction just before that.
       INTERNAL_NAMES = %w[SCHEMA TRANSACTION].freeze
@@ -109,7 +110,7 @@ module Fencelock
       # A transaction that began in `while_preventing_writes` can lift that protection. Its write may then rest on what
       # it has read under a lock that it did not keep, so it must not commit.
       def note_protected_use(sql)
-        may_write = !sql.is_a?(String) || @connection.write_query?(sql) || sql.b.scan(CHANGE).flatten.any?
+        may_write = !sql.is_a?(String) || @connection.write_query?(sql) || HIDDEN_WRITE.match?(sql.b)
         return @protected_read_at = Usage.now if read_only?(!may_write && @connection.preventing_writes?)
 
         @used_at = Usage.now
