@@ -659,13 +659,14 @@ def holding(lock: DistributedLock) -> Generator[None]:
         lock.release()
 
 
-def test_a_failed_job_frees_no_lease_of_a_generator_in_its_thread(name: str) -> None:
+@pytest.mark.parametrize("text", ["0", "no number"])
+def test_a_failed_job_frees_no_lease_of_a_generator_in_its_thread(name: str, text: str) -> None:
     """Unlike FastAPI's pool, `ThreadPoolExecutor` runs all jobs of a thread in one context."""
     lock = DistributedLock(name)
 
     def job() -> None:
         try:
-            lock.acquire(timeout=0)
+            lock.acquire(timeout=int(text))
         finally:
             lock.release()
 
@@ -802,6 +803,21 @@ def test_an_error_before_an_acquire_frees_no_lease_that_a_service_holds(name: st
     with pytest.raises(fencelock.NotHeldError):
         in_thread(handle)
     assert lock.release()
+
+
+def test_a_worker_that_fails_releases_the_lease_that_it_was_handed(name: str) -> None:
+    lock = DistributedLock(name)
+
+    def work() -> None:
+        try:
+            int("no number")
+        except ValueError:
+            lock.release()
+            threading.Semaphore().acquire()
+
+    lock.acquire()
+    in_thread(work)
+    assert not lock.locked()
 
 
 def test_a_function_releases_the_lease_that_a_pool_acquired_for_it(name: str) -> None:

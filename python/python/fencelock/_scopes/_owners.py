@@ -9,9 +9,10 @@ out. So it ends the first of these that exists:
 3. The object's only lease, if the object has never had two callers at a time. A caller counts from
    its first acquire until another caller releases its lease.
 
-A thread serves many requests. So 2 and 3 leave another caller's lease alone if:
+A thread serves many requests. So 2 and 3 leave the lease of another caller, or of a suspended
+generator, alone if:
 
-- The releaser's own last acquire has failed. A suspended generator then counts as another caller.
+- The releaser's own last acquire has failed.
 - The function that releases has an acquire of its own, which it has skipped. That is assumed if an
   error is passing through it, or if the function that acquired has a release of its own.
 - A pool called `acquire` itself, as for `asyncio.to_thread`, and another acquire has begun since.
@@ -269,17 +270,18 @@ class Owners:
         if own is not None and own.lease is not None:
             return own
         has_failed = self._has_failed(caller) or (own is not None and own.outcome.has_failed)
-        code = frame and frame.f_code
+        code, has_error = frame and frame.f_code, sys.exception() is not None
         for hold in (self.cells.for_caller().hold, None if self.is_shared else self.sole):
             if hold is not None and hold.lease is not None:
                 if hold.caller is caller:
-                    # With the same code, this is another run of the generator that acquired.
-                    is_in_doubt = has_failed or hold.code is code
+                    # A generator without a release of its own has acquired for its consumer.
+                    has_skipped = has_error and _does_both(code) and _does_both(hold.code)
+                    is_in_doubt = has_failed or has_skipped
                     return None if is_in_doubt and not hold.is_only_of(caller) else hold
                 is_direct = hold.code is not None and "acquire" in hold.code.co_names
                 is_by_pool = not (is_direct or hold.generators)
                 has_rival = is_by_pool and hold.number != self._calls
-                is_failing = not is_by_pool and sys.exception() is not None
+                is_failing = has_error and not is_by_pool
                 has_skipped = _does_both(code) and (is_failing or _does_both(hold.code))
                 return None if has_failed or has_skipped or has_rival else hold
         return None
@@ -315,8 +317,9 @@ def _read_state(generator: object, name: str) -> bool:
 
 
 def _does_both(code: CodeType | None) -> bool:
-    """Whether a function has both calls, as in `try: parse(); acquire() … finally: release()`."""
-    return code is not None and "acquire" in code.co_names and "release" in code.co_names
+    """Whether a function has the calls of `try: parse(); acquire() … finally: release()`."""
+    names = code.co_names if code else ()
+    return "release" in names and "acquire" in names[: names.index("release")]
 
 
 def _handle_discard(key: LockKey, discarded: ref[Owners]) -> None:
