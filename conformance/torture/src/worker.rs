@@ -418,9 +418,12 @@ impl<'a> Worker<'a> {
     fn end_lease(&mut self, held_lease: &HeldLease<'_>) -> Result<(), DriverExited> {
         let how = self.rng.u32(..100);
         let fields = Fields::default().with("lease", &held_lease.id);
+        // A garbage collector doesn't end a renewed lease, as its work may go on.
+        let ends_if_dropped =
+            !held_lease.renew || self.seat.language.capabilities.contains(&"drop");
         if !held_lease.renew && how < 40 && !self.context.ignores_expiry {
             self.await_expiry(held_lease)?;
-        } else if how < 50 || !held_lease.is_unwatched {
+        } else if how < 50 || !held_lease.is_unwatched || !ends_if_dropped {
             self.finish(held_lease, "release", &fields)?;
             // Drivers that allow a second release keep the lease until it is dropped.
             if self.seat.language.capabilities.contains(&"release_twice") {
