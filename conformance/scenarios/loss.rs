@@ -234,6 +234,10 @@ fn a_lease_outlasts_its_eviction(stage: &Stage) {
     stage.redis::<()>(&["CONFIG", "SET", "maxmemory", "1gb"]);
     assert!(b.acquire("x").attempt().is_none());
     lease.release().unwrap();
+    if stage.language(0) == "last-release" {
+        // That release leaves the note of a rebuilt lock to its expiry, or to the next holder.
+        b.acquire("x").lease().release().unwrap();
+    }
     stage.assert_nothing_left("x");
 }
 
