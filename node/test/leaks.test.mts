@@ -45,6 +45,29 @@ test("the signals of released leases leak no heap", async () => {
     assert.ok(growth < 150, `${growth} bytes for each lease`);
 });
 
+for (const kind of ["lock", "client.lockAll([lock])"]) {
+    test(`a watched lease of ${kind} is garbage-collected after its release has failed`, async () => {
+        const program = `import { setImmediate } from "node:timers/promises";
+            import { connect } from "fencelock";
+            import { Redis } from "ioredis";
+            const client = await connect(), redis = new Redis(process.env.FENCELOCK_URL);
+            async function failToRelease(renew) {
+                const lock = client.lock("failed", { ttl: ${LONG_TTL}, renew });
+                const held = await ${kind}.acquire(), lease = held[0] ?? held;
+                lease.signal.addEventListener("abort", () => lease.name);
+                await redis.del("failed");
+                await held.release().catch(({ name }) => console.log(name));
+                return new WeakRef(lease);
+            }
+            const leases = [await failToRelease(false), await failToRelease(true)];
+            for (let round = 0; round < 3; round++) await setImmediate().then(gc);
+            console.log(leases.filter((lease) => lease.deref()).length);
+            await redis.quit();`;
+        const { output, errors } = await run(server.url, program, "--expose-gc");
+        assert.equal(output, "LockLostError\nLockLostError\n0\n", errors);
+    });
+}
+
 test("many leases leak no native memory", { skip: !LONG && "only in make test-all" }, async () => {
     // The allocator grows during the first 24,000 sections, and then stays flat.
     const growth = await growthPerSection("rss", 30_000, 20_000);

@@ -46,6 +46,19 @@ test("a lease that was lost while the loop was blocked is not held on the next s
     assert.equal(signal.reason.lock, "b");
 });
 
+for (const kind of ["lease", "set"]) {
+    test(`a listener gets a loss that occurs between its check of a ${kind}'s signal and its registration`, async () => {
+        const lock = client.lock(`between-${kind}`, { ttl: 1000, renew: false });
+        const held = await (kind === "set" ? client.lockAll([lock]) : lock).acquire();
+        const fired: string[] = [];
+        held.signal.addEventListener("abort", () => fired.push("early"));
+        block(1050);
+        held.signal.addEventListener("abort", ({ target }) => fired.push((target as AbortSignal).reason.reason));
+        await setImmediate();
+        assert.deepEqual(fired, ["early", "expired"]);
+    });
+}
+
 test("a lease's signal aborts with a LockLostError without further calls", async () => {
     const lease = await client.lock("c", { ttl: 80, renew: false }).acquire();
     const { signal } = lease;

@@ -12,13 +12,13 @@ export interface Remains {
     readonly number: number;
     readonly lock: Lock;
     /**
-     * The controller of the lease's signal, until the loss. It outlives the `Lease`, as the program may still listen to the
-     * signal.
+     * The controller of the lease's signal, until the loss or the release. It outlives the `Lease`, as the program may still
+     * listen to the signal.
      */
     controller: AbortController | undefined;
     /**
-     * The `Lease` itself, if it is watched and not renewed. This reference prevents its garbage collection until the loss, as
-     * the engine would not report the expiry of a collected lease.
+     * The `Lease` itself, if it is watched and not renewed. This reference prevents its garbage collection until the loss or the
+     * release, as the engine would not report the expiry of a collected lease.
      */
     kept: object | undefined;
     /** The client's count of uses. It includes this lease until the release, so that the client is not disconnected as idle. */

@@ -1,6 +1,7 @@
 /** A lease: a lock that is held. */
 
 import { native } from "#binary";
+import { deferringController } from "../base/abort.js";
 import { FencelockError, LockLostError, type LossReason, toError, unwrap } from "../base/error.js";
 import { quoted } from "../base/text.js";
 import { flushIfEnding } from "../engine/last-releases.js";
@@ -67,6 +68,8 @@ export class Lease implements AsyncDisposable {
     readonly #number: number;
     readonly #remains: Remains;
     #isReleased = false;
+    /** Whether a release has begun. Unlike `#isReleased`, this is also true if it has failed. */
+    #isEnding = false;
     /** Whether `giveUp` has ended the lease. The engine does not know about that loss. */
     #isGivenUp = false;
     /** Whether `check()` or a fenced write has thrown the loss. */
@@ -225,8 +228,7 @@ export class Lease implements AsyncDisposable {
      */
     get signal(): AbortSignal {
         if (this.#controller === undefined) {
-            this.#controller = new AbortController();
-            this.#remains.controller = this.#controller;
+            this.#controller = deferringController();
             this.#watchForLoss();
         }
         // A blocked event loop may not have delivered the loss yet.
@@ -252,7 +254,10 @@ export class Lease implements AsyncDisposable {
         // If the program drops a renewed lease, the watch must not keep it from being garbage-collected.
         const weakLease = new WeakRef(this);
         const remains = this.#remains;
-        remains.kept = this.lock.isRenewed ? undefined : this;
+        if (!this.#isEnding) {
+            remains.controller = this.#controller;
+            remains.kept = this.lock.isRenewed ? undefined : this;
+        }
         watch(this.#number, (reason) => {
             const lease = weakLease.deref();
             if (lease === undefined) {
@@ -268,12 +273,22 @@ export class Lease implements AsyncDisposable {
             this.#loss = this.#errorIfNotHeld() ?? undefined;
         }
         if (this.#loss !== undefined) {
-            this.#remains.controller = undefined;
-            this.#remains.kept = undefined;
+            this.#stopKeeping();
             this.#onLost?.(this.#loss);
             this.#controller?.abort(this.#loss);
             this.#publishLoss(this.#loss);
         }
+    }
+
+    #stopKeeping(): void {
+        this.#remains.controller = undefined;
+        this.#remains.kept = undefined;
+    }
+
+    /** Notes that a release has begun. The engine's watch then reports no loss, so nothing may keep the lease for one. @internal */
+    markEnding(): void {
+        this.#isEnding = true;
+        this.#stopKeeping();
     }
 
     #publishLoss(error: unknown): void {
@@ -345,6 +360,7 @@ export class Lease implements AsyncDisposable {
             return Promise.resolve();
         }
         const lost = this.lostReason() === null ? null : this.#errorIfNotHeld();
+        this.markEnding();
         const released = outcome<void>(port.beginRelease(this.#number, limit), () => this.markReleased());
         flushIfEnding();
         if (this.#remains.usage !== undefined) {

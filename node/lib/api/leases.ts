@@ -1,6 +1,7 @@
 /** `Leases`: several locks that are held together. */
 
 import { native } from "#binary";
+import { deferringController } from "../base/abort.js";
 import { FencelockError, LockLostError, type LossReason, toError } from "../base/error.js";
 import { flushIfEnding } from "../engine/last-releases.js";
 import { outcome, port, unwatch, watchSet } from "../engine/port.js";
@@ -181,7 +182,7 @@ export class LeaseSet {
 
     get signal(): AbortSignal {
         if (this.#controller === undefined) {
-            this.#controller = new AbortController();
+            this.#controller = deferringController();
             setsBySignal.set(this.#controller.signal, this);
             this.#watchForLoss();
         }
@@ -263,6 +264,7 @@ export class LeaseSet {
             await outcome(number, () => this.#markReleased());
         } catch (error) {
             for (const lease of this.members) {
+                lease.markEnding();
                 lease.endUse();
             }
             for (const [lease, reason] of this.losses()) {

@@ -1,8 +1,9 @@
+/** Helpers for abort signals. */
+
 /**
  * The one listener that all waits on an abort signal share. A listener for each wait would take quadratic time, as a signal
  * searches its listeners whenever one is added or removed.
  */
-
 interface SharedListener {
     readonly callbacks: Set<() => void>;
     readonly dispatch: () => void;
@@ -21,6 +22,24 @@ export function onAbort(signal: AbortSignal, callback: () => void): () => void {
             listeners.delete(signal);
         }
     };
+}
+
+/**
+ * Returns a controller whose listeners run in a microtask after its abort. A lease's signal can abort whenever the program reads
+ * `lease.signal`, so `if (!lease.signal.aborted) await once(lease.signal, "abort")` would miss an event that fired at once.
+ *
+ * @internal
+ */
+export function deferringController(): AbortController {
+    const controller = new AbortController();
+    controller.signal.addEventListener("abort", deferEvent, { once: true });
+    return controller;
+}
+
+function deferEvent(event: Event): void {
+    const { target } = event;
+    event.stopImmediatePropagation();
+    queueMicrotask(() => target?.dispatchEvent(new Event("abort")));
 }
 
 /** Returns the signal's reason, or an `AbortError` for the signals of older DOM libraries, which have none. @internal */
