@@ -3,7 +3,6 @@ package io.github.fencelock
 import jakarta.persistence.FlushModeType
 import jakarta.persistence.Tuple
 import org.hibernate.Hibernate
-import org.hibernate.bytecode.enhance.spi.LazyPropertyInitializer.UNFETCHED_PROPERTY
 import org.hibernate.engine.spi.EntityEntry
 import org.hibernate.engine.spi.SessionImplementor
 import org.hibernate.engine.spi.Status
@@ -17,27 +16,15 @@ import org.hibernate.event.spi.LoadEventListener
 import org.hibernate.event.spi.PostLoadEvent
 import org.hibernate.event.spi.PostLoadEventListener
 import org.hibernate.jpa.event.spi.CallbackType.POST_LOAD
-import org.hibernate.metamodel.mapping.Association
-import org.hibernate.metamodel.mapping.EmbeddableValuedModelPart
-import org.hibernate.type.BasicType
 import org.hibernate.type.ComponentType
 import org.hibernate.type.EntityType
 import org.hibernate.type.Type
-import org.hibernate.type.descriptor.java.spi.FormatMapperBasedJavaType
 import org.springframework.dao.OptimisticLockingFailureException
 import org.springframework.transaction.support.TransactionSynchronization
 import org.springframework.transaction.support.TransactionSynchronizationManager
 import java.lang.ref.WeakReference
-import java.math.BigDecimal
-import java.math.RoundingMode
 import java.sql.Blob
 import java.sql.Clob
-import java.sql.Connection
-import java.time.Duration
-import java.time.temporal.ChronoField.NANO_OF_SECOND
-import java.time.temporal.Temporal
-import java.util.Date
-import java.util.Objects
 import java.util.WeakHashMap
 import java.util.concurrent.ConcurrentLinkedDeque
 
@@ -98,18 +85,16 @@ internal class ViewEntities private constructor() {
         readTimes[entry].let { it == null || it - grant.nanoTime < 0 } &&
         entry.persister.propertyTypes.none(Type::isAnyType)
 
-    /** Returns these properties of an entity's row, or null if an `@SQLRestriction` hides it. */
+    /** Runs a query that begins at the entity `e`. It has no result if an `@SQLRestriction` hides that entity's row. */
     @Suppress("DEPRECATION") // Hibernate 6 lacks the successor of `setFlushMode`.
-    private fun select(entity: Any, entry: EntityEntry, indexes: List<Int>, session: SessionImplementor): Tuple? {
-        val paths = indexes.joinToString { "e.${entry.persister.propertyNames[it]}" }.ifEmpty { "1" }
-        val hql = "select $paths from ${entry.persister.entityName} e where e = :e"
+    private fun select(hql: String, entity: Any, session: SessionImplementor): List<Tuple> {
         // A `@Filter` would hide rows from the query that a `find` returns.
         val filters = session.loadQueryInfluencers.enabledFilters
         val suspended = filters.toMap().also { filters.clear() }
         isReading = true
         try {
             val query = session.createSelectionQuery(hql, Tuple::class.java)
-            return query.setFlushMode(FlushModeType.COMMIT).setParameter("e", entity).singleResultOrNull
+            return query.setFlushMode(FlushModeType.COMMIT).setParameter("e", entity).resultList
         } finally {
             isReading = false
             filters.putAll(suspended)
@@ -129,7 +114,9 @@ internal class ViewEntities private constructor() {
         // A snapshot has null for what is embedded or not updatable, and ignores an `@SQLRestriction`.
         val missing = comparable(entity, entry).filter { types[it] is ComponentType || !updatable[it] }
         val needsQuery = missing.isNotEmpty() || persister.hasWhereRestrictions()
-        val found = if (needsQuery) withLobs(types, session) { select(entity, entry, missing, session) } else null
+        val paths = missing.joinToString { "e.${persister.propertyNames[it]}" }.ifEmpty { "1" }
+        val hql = "select $paths from ${persister.entityName} e where e = :e"
+        val found = if (needsQuery) withLobs(types, session) { select(hql, entity, session).firstOrNull() } else null
         missing.forEachIndexed { column, index -> row[index] = if (found == null) loaded[index] else found[column] }
         val changed = comparable(entity, entry).filter { hasChanged(types[it], row[it], loaded[it], session) }
         // Two locators of one large object are never equal, so they prove no change. Nor does a column that the entity
@@ -155,7 +142,9 @@ internal class ViewEntities private constructor() {
         }
         // What `@PostLoad` has derived is now old, and a second call could overwrite the program's changes.
         val derives = session.factory.eventEngine.callbackRegistry.hasRegisteredCallbacks(entity.javaClass, POST_LOAD)
-        if (isHidden || proven.any { derives || it !in plain }) stale[entry] = WeakReference(entity)
+        val isCurrent = !isHidden && proven.none { derives || it !in plain } &&
+            ViewAssociations(entity, entry, session) { select(it, entity, session) }.update(mayChange = !derives)
+        if (!isCurrent) stale[entry] = WeakReference(entity)
         if (entry !in stale) readTimes[entry] = System.nanoTime()
         return true
     }
@@ -248,92 +237,6 @@ internal class ViewEntities private constructor() {
             return (views.get() ?: WeakHashMap<Any, ViewEntities>().also(views::set)).getOrPut(session, ::ViewEntities)
         }
     }
-}
-
-/** The number of decimal places in the columns that Hibernate creates. */
-private const val DEFAULT_DECIMAL_SCALE = 2
-
-/** Returns the indexes of the loaded properties, but for those that neither a snapshot nor a plain query shows. */
-private fun comparable(entity: Any, entry: EntityEntry): List<Int> {
-    val persister = entry.persister
-    return persister.propertyTypes.indices.filter {
-        val attribute = persister.getAttributeMapping(it)
-        val key = (attribute as? Association)?.foreignKeyDescriptor?.keyPart
-        val isOpaque = partsOf(persister.propertyTypes[it]).any { part -> part.isCollectionType || part.isAnyType }
-        val isColumn = persister.propertyTypes[it] is BasicType<*> && attribute.attributeMetadata.isSelectable
-        (persister.propertyUpdateability[it] || isColumn) && !isOpaque && key !is EmbeddableValuedModelPart &&
-            entry.loadedState?.get(it) !== UNFETCHED_PROPERTY &&
-            Hibernate.isPropertyInitialized(entity, persister.propertyNames[it])
-    }
-}
-
-/** Whether the program has changed an entity. Hibernate's own check fails for a reference to an unsaved one. */
-private fun isDirty(entity: Any, entry: EntityEntry): Boolean {
-    val loaded = entry.loadedState ?: return false
-    val values = entry.persister.getValues(entity)
-    return comparable(entity, entry).any { !entry.persister.propertyTypes[it].isSame(values[it], loaded[it]) }
-}
-
-private fun partsOf(type: Type): List<Type> =
-    if (type is ComponentType) type.subtypes.flatMap(::partsOf) else listOf(type)
-
-/** Runs `read` without autocommit if one of the types is a large object, which PostgreSQL reads only so. */
-private fun <T> withLobs(types: Array<Type>, session: SessionImplementor, read: () -> T): T {
-    if (types.flatMap(::partsOf).none { it is BasicType<*> && it.jdbcType.isLob }) return read()
-    val connection: Connection = session.jdbcCoordinator.logicalConnection.physicalConnection
-    if (!connection.autoCommit) return read()
-    connection.autoCommit = false
-    try {
-        return read()
-    } finally {
-        // Hibernate may have returned the connection to its pool.
-        if (!connection.isClosed) connection.autoCommit = true
-    }
-}
-
-/**
- * Whether a property can get a new value. It can't if the program has changed it, too. The program may also hold a
- * mutable value, and would then change it in vain.
- */
-private fun isReplaceable(type: Type, loaded: Any?, value: Any?, session: SessionImplementor) = when {
-    type.isDirty(loaded, value, session) -> false
-    type is EntityType -> type.isReferenceToPrimaryKey
-    else -> !type.isMutable || value == null || value is Date
-}
-
-/** Whether a property of the row differs from the session's copy. */
-private fun hasChanged(type: Type, stored: Any?, loaded: Any?, session: SessionImplementor): Boolean = when {
-    type is ComponentType -> type.subtypes.withIndex().any { (index, part) ->
-        hasChanged(part, type.getPropertyValue(stored, index), type.getPropertyValue(loaded, index), session)
-    }
-
-    // A row has the key of a referenced entity, but within an embedded object the entity itself.
-    type is EntityType && type.returnedClass.isInstance(stored) -> type.isDirty(stored, loaded, session)
-
-    else -> type.isModified(stored, loaded, booleanArrayOf(true, true), session) &&
-        differs(columnValue(type, stored), columnValue(type, loaded))
-}
-
-/** Returns a converted, JSON or XML value as its column gets it, because its own class may lack `equals`. */
-@Suppress("UNCHECKED_CAST")
-private fun columnValue(type: Type, value: Any?): Any? = when {
-    type !is BasicType<*> -> value
-    type.valueConverter != null || value == null -> type.convertToRelationalValue(value)
-    else -> (type.javaTypeDescriptor as? FormatMapperBasedJavaType<Any>)?.toString(value) ?: value
-}
-
-/** Whether a column differs by more than its rounding of what the session has written. */
-private fun differs(stored: Any?, loaded: Any?): Boolean = when {
-    // Some databases drop trailing zeros, so a value with few digits says nothing about its column's scale.
-    stored is BigDecimal && loaded is BigDecimal ->
-        stored.compareTo(loaded.setScale(maxOf(stored.scale(), DEFAULT_DECIMAL_SCALE), RoundingMode.HALF_UP)) != 0
-
-    stored is Temporal && loaded is Temporal && stored.isSupported(NANO_OF_SECOND) -> {
-        val unit = generateSequence(1_000_000_000L) { it / 10 }.first { stored.getLong(NANO_OF_SECOND) % it == 0L }
-        Duration.between(stored, loaded).abs() >= Duration.ofNanos(unit)
-    }
-
-    else -> !Objects.deepEquals(stored, loaded)
 }
 
 private fun staleError(lockName: String, entry: EntityEntry) = OptimisticLockingFailureException(

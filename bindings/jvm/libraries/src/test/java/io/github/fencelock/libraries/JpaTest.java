@@ -20,8 +20,10 @@ import jakarta.persistence.Id;
 import jakarta.persistence.JoinColumn;
 import jakarta.persistence.Lob;
 import jakarta.persistence.ManyToOne;
+import jakarta.persistence.MapKeyColumn;
 import jakarta.persistence.OneToMany;
 import jakarta.persistence.OneToOne;
+import jakarta.persistence.OrderColumn;
 import jakarta.persistence.PostLoad;
 import jakarta.persistence.PostPersist;
 import jakarta.persistence.Transient;
@@ -37,6 +39,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Lock;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
+import org.hibernate.Hibernate;
 import org.hibernate.Session;
 import org.hibernate.SessionFactory;
 import org.hibernate.annotations.Any;
@@ -228,6 +231,23 @@ class JpaTest {
     @Id int id;
   }
 
+  @Entity(name = "Team")
+  static class Team {
+    @Id int id;
+    @OneToMany(mappedBy = "team", cascade = CascadeType.ALL, orphanRemoval = true) List<Player> players;
+    @OneToOne(mappedBy = "coached") Player coach;
+    @ElementCollection @OrderColumn(name = "place") List<String> wins;
+    @ElementCollection @MapKeyColumn(name = "season") Map<Integer, Integer> points;
+    @ElementCollection Set<Terms> offers;
+  }
+
+  @Entity(name = "Player")
+  static class Player {
+    @Id int id;
+    @ManyToOne Team team;
+    @OneToOne Team coached;
+  }
+
   static class Jpa {
     @Bean
     LocalContainerEntityManagerFactoryBean entities(Environment environment) {
@@ -236,7 +256,7 @@ class JpaTest {
       factory.setDataSource(new DriverManagerDataSource(url));
       factory.setJpaVendorAdapter(new HibernateJpaVendorAdapter());
       var types = Stream.of(Seat.class, Account.class, Terms.class, Limit.class, Ledger.class, Stock.class,
-          Remark.class, Purse.class, Letter.class, Price.class, Offer.class, Shelf.class, Book.class);
+          Remark.class, Purse.class, Letter.class, Price.class, Offer.class, Shelf.class, Book.class, Team.class, Player.class);
       factory.setManagedTypes(PersistenceManagedTypes.of(types.map(Class::getName).toArray(String[]::new)));
       factory.setJpaPropertyMap(
           Map.of("hibernate.hbm2ddl.auto", "create", "hibernate.type.json_format_mapper", new CoinsColumn()));
@@ -276,6 +296,23 @@ class JpaTest {
   private record Request(EntityManager entities, TransactionTemplate transaction, Client client, JdbcTemplate other) {
     Account find(int id) {
       return entities.find(Account.class, id);
+    }
+
+    /** Stores two teams, and returns the first with all its collections. */
+    Team loadTeam() {
+      other.execute("""
+          INSERT INTO Team VALUES (1), (2);
+          INSERT INTO Player (id, team_id) VALUES (1, 1), (2, 1);
+          INSERT INTO Team_wins (Team_id, place, wins) VALUES (1, 0, 'cup'), (1, 1, 'league');
+          INSERT INTO Team_points (Team_id, season, points) VALUES (1, 2025, 30), (1, 2026, 40);
+          INSERT INTO Team_offers (Team_id, city) VALUES (1, 'Bern'), (1, 'Oslo')""");
+      Team team = findTeam();
+      Stream.of(team.players, team.wins, team.points, team.offers).forEach(Hibernate::initialize);
+      return team;
+    }
+
+    Team findTeam() {
+      return entities.find(Team.class, 1);
     }
 
     void locked(Runnable work) {
@@ -436,6 +473,61 @@ class JpaTest {
       });
       assertThat(request.stored("balance, city")).containsExactly(11, "Oslo");
       assertThat(request.other.queryForList("SELECT tags FROM Account_tags", String.class)).containsExactly("new");
+    });
+  }
+
+  @Test
+  void aFindUpdatesLoadedCollectionsAndInverseReferences() {
+    inRequest(request -> {
+      List<Player> players = request.loadTeam().players;
+      Set<String> tags = request.find(1).tags;
+      Hibernate.initialize(tags);
+      request.other.execute("""
+          UPDATE Player SET team_id = 2 WHERE id = 1;
+          INSERT INTO Player (id, team_id, coached_id) VALUES (3, 1, 1);
+          INSERT INTO Account_tags (Account_id, tags) VALUES (1, 'theirs')""");
+      request.commitLocked(() -> {
+        assertThat(request.findTeam().players).isSameAs(players).map(one -> one.id).containsExactlyInAnyOrder(2, 3);
+        assertThat(request.findTeam().coach.id).isEqualTo(3);
+        assertThat(request.find(1).tags).containsExactly("theirs");
+        players.removeIf(one -> one.id == 2);
+        tags.add("ours");
+      });
+      assertThat(request.other.queryForList("SELECT id FROM Player", int.class)).containsExactlyInAnyOrder(1, 3);
+      assertThat(request.other.queryForList("SELECT tags FROM Account_tags", String.class))
+          .containsExactlyInAnyOrder("theirs", "ours");
+    });
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {"UPDATE Team_wins SET place = 1 - place", "UPDATE Team_points SET points = 70 - points",
+      "UPDATE Team_offers SET city = 'Bern'", "INSERT INTO Player (id, team_id) VALUES (3, 1)"})
+  void aCollectionThatCannotBeUpdatedIsRefusedOnlyIfItHasChanged(String change) {
+    inRequest(request -> {
+      Team team = request.loadTeam();
+      request.commitLocked(() -> {
+        team.wins.add("final");
+        request.findTeam();
+        team.wins.remove("final");
+      });
+      request.other.execute(change);
+      team.players.removeFirst();
+      request.assertRefused(request::findTeam);
+    });
+  }
+
+  @Test
+  void theProgramsUnsavedAssociationsSurviveTheFind() {
+    inRequest(request -> {
+      Team team = request.loadTeam();
+      request.commitLocked(() -> {
+        team.coach = new Player();
+        team.coach.team = team.coach.coached = team;
+        team.players.add(team.coach);
+        assertThat(request.findTeam().players).hasSize(3).contains(team.coach);
+      });
+      request.commitLocked(() -> assertThat(request.findTeam().coach.id).isZero());
+      assertThat(request.other.queryForList("SELECT id FROM Player", int.class)).hasSize(3);
     });
   }
 
