@@ -1,5 +1,7 @@
 /** Helpers for abort signals. */
 
+import { queueMicrotask } from "./globals.js";
+
 /**
  * The one listener that all waits on an abort signal share. A listener for each wait would take quadratic time, as a signal
  * searches its listeners whenever one is added or removed.
@@ -39,7 +41,8 @@ export function deferringController(): AbortController {
 function deferEvent(event: Event): void {
     const { target } = event;
     event.stopImmediatePropagation();
-    queueMicrotask(() => target?.dispatchEvent(new Event("abort")));
+    // A DOM library for tests may have replaced the global `Event`, but not `AbortController`.
+    queueMicrotask(() => target?.dispatchEvent(new (event.constructor as typeof Event)("abort")));
 }
 
 /** Returns the signal's reason, or an `AbortError` for the signals of older DOM libraries, which have none. @internal */
