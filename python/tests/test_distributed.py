@@ -679,6 +679,30 @@ def test_a_failed_job_frees_no_lease_of_a_generator_in_its_thread(name: str, tex
     assert not lock.locked()
 
 
+@pytest.mark.parametrize("uses_with", [False, True])
+def test_a_job_that_returns_early_frees_no_lease_of_a_generator(name: str, uses_with: bool) -> None:
+    lock = DistributedLock(name)
+
+    def in_block() -> Generator[None]:
+        with lock:
+            yield
+
+    def job(has_work: bool) -> None:
+        try:
+            if has_work:
+                lock.acquire()
+        finally:
+            lock.release()
+
+    request = in_block() if uses_with else holding(lock)
+    next(request)
+    with pytest.raises(fencelock.NotHeldError):
+        job(has_work=False)
+    assert lock.locked()
+    request.close()
+    assert not lock.locked()
+
+
 def test_a_failure_counts_until_the_callers_next_acquire_of_that_object(name: str) -> None:
     lock = DistributedLock(name)
     request = holding(lock)

@@ -302,7 +302,8 @@ class DistributedLock:
         own = cell.lease if self._thread_local else None
         if own is not None and own in enclosing_leases(own._lock._key):
             raise deadlock_error(
-                "this thread holds it already, and would wait for itself; release it first",
+                "this thread holds it already, and would wait for itself; release it first, or "
+                "pass thread_local=False if another thread is to release it",
                 lock._key,
                 has_timeout=limit is not None,
             )

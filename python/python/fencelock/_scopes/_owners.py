@@ -270,19 +270,18 @@ class Owners:
         if own is not None and own.lease is not None:
             return own
         has_failed = self._has_failed(caller) or (own is not None and own.outcome.has_failed)
-        code, has_error = frame and frame.f_code, sys.exception() is not None
+        has_acquire = _does_both(frame and frame.f_code)
         for hold in (self.cells.for_caller().hold, None if self.is_shared else self.sole):
             if hold is not None and hold.lease is not None:
+                # A generator without a release of its own has acquired for its consumer.
+                has_skipped = has_acquire and (hold.is_of_block or _does_both(hold.code))
                 if hold.caller is caller:
-                    # A generator without a release of its own has acquired for its consumer.
-                    has_skipped = has_error and _does_both(code) and _does_both(hold.code)
                     is_in_doubt = has_failed or has_skipped
                     return None if is_in_doubt and not hold.is_only_of(caller) else hold
                 is_direct = hold.code is not None and "acquire" in hold.code.co_names
                 is_by_pool = not (is_direct or hold.generators)
                 has_rival = is_by_pool and hold.number != self._calls
-                is_failing = has_error and not is_by_pool
-                has_skipped = _does_both(code) and (is_failing or _does_both(hold.code))
+                has_skipped |= has_acquire and sys.exception() is not None and not is_by_pool
                 return None if has_failed or has_skipped or has_rival else hold
         return None
 
