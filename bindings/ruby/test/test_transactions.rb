@@ -200,6 +200,11 @@ class TestTransactions < Minitest::Test
     connection.throw_away!
   end
 
+  def test_a_hidden_write_needs_no_spaces_around_its_table
+    sql = 'WITH one AS (SELECT 1) UPDATE"rows"SET test = test WHERE false'
+    assert(preventing_writes { kept_after? { connection.execute(sql) } })
+  end
+
   def test_a_read_that_only_mentions_a_write_keeps_nothing_in_a_protected_transaction
     sql = "WITH one AS (SELECT 'update' AS \"delete\") SELECT id FROM rows FOR\n UPDATE /*action='update'*/ -- merge"
     [sql, "SELECT $$with update, set$$"].each do |text|

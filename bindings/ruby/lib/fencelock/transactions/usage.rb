@@ -12,8 +12,8 @@ module Fencelock
       # SQL that may undo {READ_ONLY}, as the end of the program's own savepoint does.
       READ_WRITE = /READ\s+WRITE|transaction_read_only\W*(?:=|TO\b)|\b(?:ROLLBACK|RELEASE)\b(?!.*active_record_)/i
       # A change behind a `WITH`, which Active Record takes for a read. Literals count too, as their syntax varies.
-      HIDDEN_WRITE = %r{\A(?>[\s(]|/\*.*?\*/|--[^\n]*)*WITH\b.*
-                        \b(?:(?:INSERT|MERGE)\s+INTO|DELETE\s+FROM|UPDATE\s.*\bSET)\b}imx
+      HIDDEN_WRITE = %r{\A(?>[\s(]|/\*.*?\*/|--[^\n]*)*WITH\b
+                        (?:.*\b(?:(?:INSERT|MERGE)\s+INTO|DELETE\s+FROM)|(?>.*?\bUPDATE\b).*\bSET)\b}imx
 
       # The names of the statements by which Active Record reads the schema, and begins a transaction just before that.
       INTERNAL_NAMES = %w[SCHEMA TRANSACTION].freeze
