@@ -146,14 +146,14 @@ public class Lock private constructor(
      * JSON value has changed if both `equals` and its stored form say so. A column that is not updatable is always set,
      * and never refused. What `@PostLoad` has derived from it stays stale.
      *
-     * The `find` also reads each loaded collection again, and each reference that the row doesn't show, at one query
-     * apiece. A changed collection is updated in place, but is refused in the same way if the program has changed it
-     * too, if it has an order or keys, or if its elements are mutable values.
+     * The `find` also compares each loaded collection and each inverse one-to-one with the database, at one query
+     * apiece. It is refused in the same way if another session, or the program's own SQL, has changed one.
      *
      * `getReference` and a flush of its changes update an entity, too, as does a JPQL or criteria query in a
      * transaction if the session has at most 20 older entities of its tables. None is ever refused, so where an update
-     * is unsafe, the entity stays stale. So do arrays, collections under a `@Filter`, embedded objects that contain a
-     * collection, and entities that have an `@Any` or are only reached through others, as in a collection.
+     * is unsafe, the entity stays stale, and its flush overwrites what others have written, such as a list's rows. Also
+     * stale are arrays, collections under a `@Filter`, embedded objects that contain a collection, references that are
+     * not updatable or have a composite key, and entities that have an `@Any` or are only reached through others.
      *
      * fencelock sees the transactions of the releasing thread, and no reactive ones.
      */

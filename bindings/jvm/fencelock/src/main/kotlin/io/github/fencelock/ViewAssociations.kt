@@ -11,30 +11,35 @@ import org.hibernate.type.Type
 import java.util.UUID
 
 /**
- * Brings up to date what an entity's own row doesn't show: its loaded collections, and references such as the inverse
- * side of a one-to-one. Each costs one query, which [select] runs with the entity as the parameter `e`.
+ * Finds the changes that an entity's own row doesn't show: those of its loaded collections, and of the inverse side of
+ * a one-to-one. None is set in place, as the program may be iterating over a collection, or be about to add to it.
+ *
+ * @param isNews Whether the session has loaded an entity under the lock, or has updated its references there.
+ * @param select Runs a query with the entity as the parameter `e`.
  */
 internal class ViewAssociations(
     private val entity: Any,
-    private val entry: EntityEntry,
+    entry: EntityEntry,
     private val session: SessionImplementor,
+    private val isNews: (EntityEntry) -> Boolean,
     private val select: (String) -> List<Tuple>,
 ) {
     private val persister: EntityPersister = entry.persister
     private val values: Array<Any?> = persister.getValues(entity)
     private val loaded: Array<Any?> = entry.loadedState ?: values
 
-    /** Returns false if an association has changed, and can't be set in place. */
-    fun update(mayChange: Boolean): Boolean {
-        val inRow = comparable(entity, entry)
-        return loaded.indices.all { index ->
-            val old = loaded[index]
-            val type = persister.propertyTypes[index]
-            when {
-                index in inRow || !Hibernate.isPropertyInitialized(entity, persister.propertyNames[index]) -> true
-                old is PersistentCollection<*> -> !old.wasInitialized() || updateCollection(index, old, mayChange)
-                else -> type !is EntityType || updateReference(index, type, mayChange)
-            }
+    /** Whether no other session has changed an association. Each costs one query. */
+    fun areCurrent(): Boolean = loaded.withIndex().all { (index, old) ->
+        val type = persister.propertyTypes[index]
+        when {
+            !Hibernate.isPropertyInitialized(entity, persister.propertyNames[index]) -> true
+
+            old is PersistentCollection<*> -> !old.wasInitialized() || isCurrent(index, old)
+
+            type is EntityType && type.isOneToOne && type.isNullable ->
+                isInverseCurrent(index, type, listOf(old), type.rhsUniqueKeyPropertyName)
+
+            else -> true
         }
     }
 
@@ -45,56 +50,54 @@ internal class ViewAssociations(
         return withLobs(types, session) { select("select $columns from $from where e = :e $order") }
     }
 
-    private fun updateReference(index: Int, type: EntityType, mayChange: Boolean): Boolean {
-        // The other side owns the key, so the database lags behind while that side is unsaved.
-        val other = loaded[index]?.takeIf(Hibernate::isInitialized)?.let(Hibernate::unproxy)
-        val otherEntry = other?.let(session.persistenceContextInternal::getEntry)
-        if (other != null && (otherEntry?.isExistsInDatabase != true || isDirty(other, otherEntry))) return true
-        val stored = join(index, type).firstOrNull()?.get(0)
-        if (listOf(loaded[index], values[index]).any { keyOf(type, it) == keyOf(type, stored) }) return true
-        if (!mayChange || values[index] !== loaded[index]) return false
-        persister.setValue(entity, index, stored)
-        loaded[index] = stored
-        return true
-    }
-
-    @Suppress("DEPRECATION", "UNCHECKED_CAST") // Hibernate 6 and 7 share only these getters of the types.
-    private fun updateCollection(index: Int, collection: PersistentCollection<*>, mayChange: Boolean): Boolean {
+    @Suppress("DEPRECATION") // Hibernate 6 and 7 share only this getter of the elements' type.
+    private fun isCurrent(index: Int, collection: PersistentCollection<*>): Boolean {
         val state = session.persistenceContextInternal.getCollectionEntry(collection)
         val role = state?.loadedPersister ?: return true
         val type = role.elementType
         // The query would show what a `@Filter` has kept out of the collection.
         if (role.isAffectedByEnabledFilters(session) || partsOf(type).any(Type::isAnyType)) return true
         val snapshot = state.snapshot ?: return true
-        val old = ((snapshot as? Map<*, *>)?.values ?: snapshot as Collection<*>).filterNotNull()
+        val old = elementsOf(snapshot)
+        if (role.isInverse && type is EntityType) return isInverseCurrent(index, type, old, role.mappedByProperty)
         if (collection is Map<*, *>) {
             val rows = join(index, type, "key(c), c")
             val byKey = snapshot as Map<*, *>
             return rows.size == old.size && rows.none { hasChanged(type, it[1], byKey[it[0]], session) }
         }
         val stored = join(index, type, order = if (role.hasIndex()) "order by index(c)" else "").map { it[0] }
-        if (role.hasIndex()) {
-            return stored.size == old.size && stored.zip(old).none { hasChanged(type, it.first, it.second, session) }
-        }
-        if (haveSameElements(type, stored, old)) return true
-        // The program may hold a mutable element, and would then change it in vain.
-        val isPlain = !role.hasOrdering() && !role.hasManyToManyOrdering() && !type.isMutable
-        if (!mayChange || !isPlain || collection.isDirty || values[index] !== collection) return false
-        // A cascade would save an element again that the program has removed.
-        val kept = stored.filter { type !is EntityType || session.contains(it) }
-        (collection as MutableCollection<Any?>).apply { clear() }.addAll(kept)
-        state.postInitialize(collection, session)
-        collection.clearDirty()
-        return true
-    }
-
-    private fun haveSameElements(type: Type, stored: List<Any?>, old: List<Any>): Boolean {
+        if (stored.size != old.size) return false
+        if (role.hasIndex()) return stored.zip(old).none { hasChanged(type, it.first, it.second, session) }
         val unmatched = old.groupByTo(HashMap()) { keyOf(type, it) }
-        return stored.size == old.size && stored.all { one ->
+        return stored.all { one ->
             val alike = unmatched[keyOf(type, one)] ?: return false
             val at = alike.indexOfFirst { !hasChanged(type, one, it, session) }
             (at >= 0).also { if (it) alike.removeAt(at) }
         }
+    }
+
+    /** The other side of this association owns the key, and many programs change only that side. */
+    private fun isInverseCurrent(index: Int, type: EntityType, old: List<Any?>, mappedBy: String?): Boolean {
+        val stored = join(index, type).map { it[0] }
+        val (storedKeys, oldKeys, keys) =
+            listOf(stored, old, elementsOf(values[index])).map { all -> all.mapTo(HashSet()) { keyOf(type, it) } }
+        val added = stored.filter { keyOf(type, it).let { key -> key !in oldKeys && key !in keys } }
+        val gone = old.filterNotNull().filter { keyOf(type, it).let { key -> key !in storedKeys && key in keys } }
+        return added.all { isOwnChange(it, mappedBy, true) } && gone.all { isOwnChange(it, mappedBy, false) }
+    }
+
+    /** Whether this session has itself linked the other entity to [entity], or unlinked it. */
+    private fun isOwnChange(other: Any, mappedBy: String?, isLinked: Boolean): Boolean {
+        if (!Hibernate.isInitialized(other)) return false
+        val entry = session.persistenceContextInternal.getEntry(Hibernate.unproxy(other)) ?: return true
+        if (!entry.isExistsInDatabase || entry.status.isDeletedOrGone) return true
+        if (isNews(entry)) return false
+        val index = entry.persister.propertyNames.indexOf(mappedBy)
+        val state: Array<Any?>? = entry.loadedState
+        if (state == null || index < 0) return isLinked
+        val link = state[index]
+        if (link is PersistentCollection<*> && !link.wasInitialized()) return false
+        return elementsOf(link).any { Hibernate.isInitialized(it) && Hibernate.unproxy(it) === entity } == isLinked
     }
 
     /** Returns a key that equal elements share. Other values have none, as their column may have rounded them. */
@@ -103,3 +106,7 @@ internal class ViewAssociations(
         else -> value.takeIf { it is String || it is Int || it is Long || it is UUID || it is Enum<*> }
     }
 }
+
+/** Returns the elements of a collection, the values of a map, or a reference by itself. */
+private fun elementsOf(value: Any?): List<Any> =
+    ((value as? Map<*, *>)?.values ?: value as? Collection<*> ?: listOf(value)).filterNotNull()

@@ -50,6 +50,9 @@ internal class ViewEntities private constructor() {
     /** The `nanoTime` at which each entity's row was read; absent if that was before the session's first acquire. */
     private val readTimes = WeakHashMap<EntityEntry, Long>()
 
+    /** The `nanoTime` at which each entity was loaded, or took a changed reference from its row. */
+    private val changeTimes = WeakHashMap<EntityEntry, Long>()
+
     /** The entities that have missed a change, until their refresh. A flush may erase the evidence from the row. */
     private val stale = WeakHashMap<EntityEntry, WeakReference<Any>>()
 
@@ -103,7 +106,7 @@ internal class ViewEntities private constructor() {
 
     /** Sets the row's plain changes in the entity; any other makes it [stale]. Returns false if the row is gone. */
     @Suppress("DEPRECATION") // Hibernate 6 has only the registry of callbacks.
-    private fun update(entity: Any, entry: EntityEntry, session: SessionImplementor): Boolean {
+    private fun update(entity: Any, entry: EntityEntry, grant: Grant, session: SessionImplementor): Boolean {
         val persister = entry.persister
         val types = persister.propertyTypes
         val updatable = persister.propertyUpdateability
@@ -142,8 +145,10 @@ internal class ViewEntities private constructor() {
         }
         // What `@PostLoad` has derived is now old, and a second call could overwrite the program's changes.
         val derives = session.factory.eventEngine.callbackRegistry.hasRegisteredCallbacks(entity.javaClass, POST_LOAD)
+        if (plain.any { types[it] is EntityType }) changeTimes[entry] = System.nanoTime()
+        val isNews = { other: EntityEntry -> changeTimes[other]?.let { it - grant.nanoTime >= 0 } == true }
         val isCurrent = !isHidden && proven.none { derives || it !in plain } &&
-            ViewAssociations(entity, entry, session) { select(it, entity, session) }.update(mayChange = !derives)
+            ViewAssociations(entity, entry, session, isNews) { select(it, entity, session) }.areCurrent()
         if (!isCurrent) stale[entry] = WeakReference(entity)
         if (entry !in stale) readTimes[entry] = System.nanoTime()
         return true
@@ -160,14 +165,14 @@ internal class ViewEntities private constructor() {
             session.persistenceContextInternal.reentrantSafeEntityEntries()
         val queried = entries.filter { it.value.persister.synchronizedQuerySpaces.any(tables.orEmpty()::contains) }
         val older = queried.filter { isOlder(it.value, grant) }
-        if (older.size <= MAX_ROWS_PER_QUERY) for ((entity, entry) in older) update(entity, entry, session)
+        if (older.size <= MAX_ROWS_PER_QUERY) for ((entity, entry) in older) update(entity, entry, grant, session)
         // Most queries flush nothing, and a batch with a lock for each row must not read all earlier rows at each one.
         val isCertain by lazy {
             tables == null || queried.any { (entity, entry) -> !entry.isExistsInDatabase || isDirty(entity, entry) }
         }
         for ((entity, entry) in entries.filter { isOlder(it.value, grant) && isDirty(it.key, it.value) }) {
             val wasRead = awaitingFlush.put(entry, WeakReference(entry.loadedState))?.get() === entry.loadedState
-            if (!wasRead || isCertain) update(entity, entry, session)
+            if (!wasRead || isCertain) update(entity, entry, grant, session)
         }
     }
 
@@ -188,6 +193,7 @@ internal class ViewEntities private constructor() {
             val view = views.get()?.get(event.session) ?: return
             val entry = event.session.persistenceContextInternal.getEntry(event.entity)
             view.readTimes[entry] = System.nanoTime()
+            view.changeTimes[entry] = System.nanoTime()
             // A refresh gives the entity a new entry.
             view.stale.values.removeIf { it.get() === event.entity }
         }
@@ -200,7 +206,7 @@ internal class ViewEntities private constructor() {
             val entity = Hibernate.unproxy(event.result?.takeIf(Hibernate::isInitialized) ?: return)
             val entry = event.session.persistenceContextInternal.getEntry(entity) ?: return
             val grant = view.newestHeld()?.takeIf { view.isOlder(entry, it) } ?: return
-            val exists = view.update(entity, entry, event.session)
+            val exists = view.update(entity, entry, grant, event.session)
             if (isFind && !exists) event.result = null
             if (isFind && exists && entry in view.stale) view.refuse(entry, grant, event.session)
         }
@@ -241,6 +247,6 @@ internal class ViewEntities private constructor() {
 
 private fun staleError(lockName: String, entry: EntityEntry) = OptimisticLockingFailureException(
     "lock \"${printable(lockName)}\": a find got a ${entry.persister.entityName} that was loaded before the acquire, " +
-        "and whose row has changed since; load it only under the lock, refresh it there in a transaction, or set " +
-        "untilCommit(false) if the lock protects no rows",
+        "and whose row or loaded associations have changed since; load it only under the lock, refresh it " +
+        "there in a transaction, or set untilCommit(false) if the lock protects no rows",
 )

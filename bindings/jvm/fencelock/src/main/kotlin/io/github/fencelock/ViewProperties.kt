@@ -4,6 +4,7 @@ package io.github.fencelock
 
 import org.hibernate.Hibernate
 import org.hibernate.bytecode.enhance.spi.LazyPropertyInitializer.UNFETCHED_PROPERTY
+import org.hibernate.collection.spi.PersistentCollection
 import org.hibernate.engine.spi.EntityEntry
 import org.hibernate.engine.spi.SessionImplementor
 import org.hibernate.metamodel.mapping.Association
@@ -41,7 +42,8 @@ internal fun comparable(entity: Any, entry: EntityEntry): List<Int> {
 
 /** Whether the program has changed an entity. Hibernate's own check fails for a reference to an unsaved one. */
 internal fun isDirty(entity: Any, entry: EntityEntry): Boolean {
-    val loaded = entry.loadedState ?: return false
+    val loaded: Array<Any?> = entry.loadedState ?: return false
+    if (loaded.any { it is PersistentCollection<*> && it.isDirty }) return true
     val values = entry.persister.getValues(entity)
     return comparable(entity, entry).any { !entry.persister.propertyTypes[it].isSame(values[it], loaded[it]) }
 }

@@ -234,7 +234,7 @@ class JpaTest {
   @Entity(name = "Team")
   static class Team {
     @Id int id;
-    @OneToMany(mappedBy = "team", cascade = CascadeType.ALL, orphanRemoval = true) List<Player> players;
+    @OneToMany(mappedBy = "team") List<Player> players;
     @OneToOne(mappedBy = "coached") Player coach;
     @ElementCollection @OrderColumn(name = "place") List<String> wins;
     @ElementCollection @MapKeyColumn(name = "season") Map<Integer, Integer> points;
@@ -302,7 +302,7 @@ class JpaTest {
     Team loadTeam() {
       other.execute("""
           INSERT INTO Team VALUES (1), (2);
-          INSERT INTO Player (id, team_id) VALUES (1, 1), (2, 1);
+          INSERT INTO Player (id, team_id) VALUES (1, 1), (2, 1), (3, 2);
           INSERT INTO Team_wins (Team_id, place, wins) VALUES (1, 0, 'cup'), (1, 1, 'league');
           INSERT INTO Team_points (Team_id, season, points) VALUES (1, 2025, 30), (1, 2026, 40);
           INSERT INTO Team_offers (Team_id, city) VALUES (1, 'Bern'), (1, 'Oslo')""");
@@ -476,58 +476,58 @@ class JpaTest {
     });
   }
 
-  @Test
-  void aFindUpdatesLoadedCollectionsAndInverseReferences() {
-    inRequest(request -> {
-      List<Player> players = request.loadTeam().players;
-      Set<String> tags = request.find(1).tags;
-      Hibernate.initialize(tags);
-      request.other.execute("""
-          UPDATE Player SET team_id = 2 WHERE id = 1;
-          INSERT INTO Player (id, team_id, coached_id) VALUES (3, 1, 1);
-          INSERT INTO Account_tags (Account_id, tags) VALUES (1, 'theirs')""");
-      request.commitLocked(() -> {
-        assertThat(request.findTeam().players).isSameAs(players).map(one -> one.id).containsExactlyInAnyOrder(2, 3);
-        assertThat(request.findTeam().coach.id).isEqualTo(3);
-        assertThat(request.find(1).tags).containsExactly("theirs");
-        players.removeIf(one -> one.id == 2);
-        tags.add("ours");
-      });
-      assertThat(request.other.queryForList("SELECT id FROM Player", int.class)).containsExactlyInAnyOrder(1, 3);
-      assertThat(request.other.queryForList("SELECT tags FROM Account_tags", String.class))
-          .containsExactlyInAnyOrder("theirs", "ours");
-    });
-  }
-
   @ParameterizedTest
   @ValueSource(strings = {"UPDATE Team_wins SET place = 1 - place", "UPDATE Team_points SET points = 70 - points",
-      "UPDATE Team_offers SET city = 'Bern'", "INSERT INTO Player (id, team_id) VALUES (3, 1)"})
-  void aCollectionThatCannotBeUpdatedIsRefusedOnlyIfItHasChanged(String change) {
+      "UPDATE Team_offers SET city = 'Bern'", "INSERT INTO Player (id, team_id) VALUES (9, 1)",
+      "DELETE FROM Player WHERE id = 1", "UPDATE Player SET team_id = 1", "UPDATE Player SET coached_id = 1 WHERE id = 3"})
+  void aFindIsRefusedOnlyIfALoadedAssociationHasChanged(String change) {
     inRequest(request -> {
       Team team = request.loadTeam();
+      request.entities.find(Player.class, 3);
       request.commitLocked(() -> {
         team.wins.add("final");
         request.findTeam();
         team.wins.remove("final");
       });
       request.other.execute(change);
-      team.players.removeFirst();
-      request.assertRefused(request::findTeam);
+      request.assertRefused(() -> {
+        request.entities.find(Player.class, 1);
+        request.findTeam();
+      });
     });
   }
 
   @Test
-  void theProgramsUnsavedAssociationsSurviveTheFind() {
+  void aFlushOfACollectionHidesNoChangeFromTheFind() {
     inRequest(request -> {
       Team team = request.loadTeam();
-      request.commitLocked(() -> {
-        team.coach = new Player();
-        team.coach.team = team.coach.coached = team;
-        team.players.add(team.coach);
-        assertThat(request.findTeam().players).hasSize(3).contains(team.coach);
+      request.other.execute("UPDATE Team_points SET points = points + 3");
+      request.assertRefused(() -> {
+        team.points.replaceAll((_, points) -> points + 1);
+        request.entities.flush();
+        request.findTeam();
       });
-      request.commitLocked(() -> assertThat(request.findTeam().coach.id).isZero());
-      assertThat(request.other.queryForList("SELECT id FROM Player", int.class)).hasSize(3);
+    });
+  }
+
+  @ParameterizedTest
+  @ValueSource(booleans = {false, true})
+  void theProgramsOwnChangesOfAnAssociationAreNotRefused(boolean setsBothSides) {
+    inRequest(request -> {
+      Team team = request.loadTeam();
+      var coach = new Player();
+      coach.team = coach.coached = team;
+      request.commitLocked(() -> {
+        request.entities.persist(coach);
+        team.players.getFirst().team = null;
+        request.entities.flush();
+        request.entities.createQuery("from Player where id < 3", Player.class).getResultList();
+        if (setsBothSides) {
+          team.players.add(team.coach = coach);
+        }
+        assertThat(request.findTeam().players).hasSize(setsBothSides ? 3 : 2);
+      });
+      assertDoesNotThrow(() -> request.commitLocked(request::findTeam));
     });
   }
 
