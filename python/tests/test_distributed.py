@@ -689,8 +689,9 @@ def test_a_job_that_returns_early_frees_no_lease_of_a_generator(name: str, uses_
 
     def job(has_work: bool) -> None:
         try:
-            if has_work:
-                lock.acquire()
+            if not has_work:
+                return
+            lock.acquire()
         finally:
             lock.release()
 

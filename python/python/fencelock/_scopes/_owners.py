@@ -21,10 +21,11 @@ generator, alone if:
 
 from __future__ import annotations
 
+import dis
 import sys
 import threading
 from contextvars import ContextVar
-from functools import partial
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Final
 from weakref import WeakKeyDictionary, ref
 
@@ -270,14 +271,15 @@ class Owners:
         if own is not None and own.lease is not None:
             return own
         has_failed = self._has_failed(caller) or (own is not None and own.outcome.has_failed)
-        has_acquire = _does_both(frame and frame.f_code)
         for hold in (self.cells.for_caller().hold, None if self.is_shared else self.sole):
             if hold is not None and hold.lease is not None:
+                if hold.is_only_of(caller):
+                    return hold
+                has_acquire = _does_both(frame and frame.f_code)
                 # A generator without a release of its own has acquired for its consumer.
                 has_skipped = has_acquire and (hold.is_of_block or _does_both(hold.code))
                 if hold.caller is caller:
-                    is_in_doubt = has_failed or has_skipped
-                    return None if is_in_doubt and not hold.is_only_of(caller) else hold
+                    return None if has_failed or has_skipped else hold
                 is_direct = hold.code is not None and "acquire" in hold.code.co_names
                 is_by_pool = not (is_direct or hold.generators)
                 has_rival = is_by_pool and hold.number != self._calls
@@ -315,10 +317,15 @@ def _read_state(generator: object, name: str) -> bool:
     return any(getattr(generator, f"{kind}_{name}", None) for kind in ("gi", "cr", "ag"))
 
 
+@lru_cache(256)
 def _does_both(code: CodeType | None) -> bool:
     """Whether a function has the calls of `try: parse(); acquire() … finally: release()`."""
-    names = code.co_names if code else ()
-    return "release" in names and "acquire" in names[: names.index("release")]
+    if code is None or not {"acquire", "release"}.issubset(code.co_names):
+        return False
+    # The order of the bytecode would mislead: each early `return` has its copy of the `finally`.
+    steps = sorted(dis.get_instructions(code), key=lambda step: step.line_number or 0)
+    names = [step.argval for step in steps if step.argval in ("acquire", "release")]
+    return "acquire" in names and "release" in names[names.index("acquire") :]
 
 
 def _handle_discard(key: LockKey, discarded: ref[Owners]) -> None:
