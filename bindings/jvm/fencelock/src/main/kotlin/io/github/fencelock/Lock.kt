@@ -147,7 +147,8 @@ public class Lock private constructor(
      * and never refused. What `@PostLoad` has derived from it stays stale.
      *
      * The `find` also compares each loaded collection and each inverse one-to-one with the database, at one query
-     * apiece. It is refused in the same way if another session, or the program's own SQL, has changed one.
+     * apiece. It is refused in the same way if one differs: through another session, the program's own SQL, or a
+     * filtered fetch join. A difference passes if the session already had the other entity's new state at the acquire.
      *
      * `getReference` and a flush of its changes update an entity, too, as does a JPQL or criteria query in a
      * transaction if the session has at most 20 older entities of its tables. None is ever refused, so where an update

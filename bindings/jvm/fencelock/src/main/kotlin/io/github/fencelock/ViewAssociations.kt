@@ -6,6 +6,7 @@ import org.hibernate.collection.spi.PersistentCollection
 import org.hibernate.engine.spi.EntityEntry
 import org.hibernate.engine.spi.SessionImplementor
 import org.hibernate.persister.entity.EntityPersister
+import org.hibernate.type.ComponentType
 import org.hibernate.type.EntityType
 import org.hibernate.type.Type
 import java.util.UUID
@@ -25,6 +26,7 @@ internal class ViewAssociations(
     private val select: (String) -> List<Tuple>,
 ) {
     private val persister: EntityPersister = entry.persister
+    private val id: Any? = entry.id
     private val values: Array<Any?> = persister.getValues(entity)
     private val loaded: Array<Any?> = entry.loadedState ?: values
 
@@ -59,7 +61,9 @@ internal class ViewAssociations(
         if (role.isAffectedByEnabledFilters(session) || partsOf(type).any(Type::isAnyType)) return true
         val snapshot = state.snapshot ?: return true
         val old = elementsOf(snapshot)
-        if (role.isInverse && type is EntityType) return isInverseCurrent(index, type, old, role.mappedByProperty)
+        val isKeyUpdatable = role.attributeMapping.keyDescriptor.keyPart.getSelectable(0).isUpdateable
+        val isInverse = role.isInverse || (role.isOneToMany && !isKeyUpdatable && !role.hasIndex())
+        if (isInverse && type is EntityType) return isInverseCurrent(index, type, old, role.mappedByProperty)
         if (collection is Map<*, *>) {
             val rows = join(index, type, "key(c), c")
             val byKey = snapshot as Map<*, *>
@@ -92,17 +96,28 @@ internal class ViewAssociations(
         val entry = session.persistenceContextInternal.getEntry(Hibernate.unproxy(other)) ?: return true
         if (!entry.isExistsInDatabase || entry.status.isDeletedOrGone) return true
         if (isNews(entry)) return false
-        val index = entry.persister.propertyNames.indexOf(mappedBy)
-        val state: Array<Any?>? = entry.loadedState
-        if (state == null || index < 0) return isLinked
-        val link = state[index]
-        if (link is PersistentCollection<*> && !link.wasInitialized()) return false
-        return elementsOf(link).any { Hibernate.isInitialized(it) && Hibernate.unproxy(it) === entity } == isLinked
+        val state: Array<Any?> = entry.loadedState ?: return isLinked
+        val link = state.getOrNull(entry.persister.propertyNames.indexOf(mappedBy))
+        val isToEntity = { one: Any? ->
+            one == id || (persister.mappedClass.isInstance(one) && idOf(one) == idOf(entity))
+        }
+        if (link is PersistentCollection<*>) return link.wasInitialized() && elementsOf(link).any(isToEntity) == isLinked
+        if (isLinked && isToEntity(link)) return true
+        // The session may have written a plain column, or one that an `@SQLRestriction` reads.
+        val types = entry.persister.propertyTypes
+        val row: Array<Any?> =
+            withLobs(types, session) { entry.persister.getDatabaseSnapshot(entry.id, session) } ?: return false
+        return comparable(Hibernate.unproxy(other), entry).none {
+            entry.persister.propertyUpdateability[it] && types[it] !is ComponentType &&
+                hasChanged(types[it], row[it], state[it], session)
+        }
     }
+
+    private fun idOf(one: Any?): Any? = session.factory.persistenceUnitUtil.getIdentifier(one)
 
     /** Returns a key that equal elements share. Other values have none, as their column may have rounded them. */
     private fun keyOf(type: Type, value: Any?): Any? = when {
-        value != null && type is EntityType -> session.factory.persistenceUnitUtil.getIdentifier(value)
+        value != null && type is EntityType -> idOf(value)
         else -> value.takeIf { it is String || it is Int || it is Long || it is UUID || it is Enum<*> }
     }
 }

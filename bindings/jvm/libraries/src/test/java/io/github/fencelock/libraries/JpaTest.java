@@ -236,14 +236,18 @@ class JpaTest {
     @Id int id;
     @OneToMany(mappedBy = "team") List<Player> players;
     @OneToOne(mappedBy = "coached") Player coach;
+    @OneToMany @JoinColumn(name = "lender", insertable = false, updatable = false) Set<Player> lent;
     @ElementCollection @OrderColumn(name = "place") List<String> wins;
     @ElementCollection @MapKeyColumn(name = "season") Map<Integer, Integer> points;
     @ElementCollection Set<Terms> offers;
   }
 
   @Entity(name = "Player")
+  @SQLRestriction("retired is null")
   static class Player {
     @Id int id;
+    Integer lender;
+    Integer retired;
     @ManyToOne Team team;
     @OneToOne Team coached;
   }
@@ -307,7 +311,7 @@ class JpaTest {
           INSERT INTO Team_points (Team_id, season, points) VALUES (1, 2025, 30), (1, 2026, 40);
           INSERT INTO Team_offers (Team_id, city) VALUES (1, 'Bern'), (1, 'Oslo')""");
       Team team = findTeam();
-      Stream.of(team.players, team.wins, team.points, team.offers).forEach(Hibernate::initialize);
+      Stream.of(team.players, team.lent, team.wins, team.points, team.offers).forEach(Hibernate::initialize);
       return team;
     }
 
@@ -479,6 +483,7 @@ class JpaTest {
   @ParameterizedTest
   @ValueSource(strings = {"UPDATE Team_wins SET place = 1 - place", "UPDATE Team_points SET points = 70 - points",
       "UPDATE Team_offers SET city = 'Bern'", "INSERT INTO Player (id, team_id) VALUES (9, 1)",
+      "UPDATE Player SET lender = 1", "UPDATE Player SET retired = 1 WHERE id = 2",
       "DELETE FROM Player WHERE id = 1", "UPDATE Player SET team_id = 1", "UPDATE Player SET coached_id = 1 WHERE id = 3"})
   void aFindIsRefusedOnlyIfALoadedAssociationHasChanged(String change) {
     inRequest(request -> {
@@ -494,6 +499,16 @@ class JpaTest {
         request.entities.find(Player.class, 1);
         request.findTeam();
       });
+    });
+  }
+
+  @Test
+  void aFindIsRefusedIfAnElementHasMovedByAHiddenColumn() {
+    inRequest(request -> {
+      request.other.execute("INSERT INTO Shelf VALUES (1, 0), (2, 0); INSERT INTO Book (id, shelf) VALUES (1, 1)");
+      Hibernate.initialize(request.entities.find(Shelf.class, 1).books);
+      request.other.execute("UPDATE Book SET shelf = 2");
+      request.assertRefused(() -> request.entities.find(Shelf.class, 1));
     });
   }
 
@@ -516,10 +531,13 @@ class JpaTest {
     inRequest(request -> {
       Team team = request.loadTeam();
       var coach = new Player();
-      coach.team = coach.coached = team;
+      coach.team = team;
+      coach.coached = new Team();
+      coach.lender = coach.coached.id = 1;
       request.commitLocked(() -> {
         request.entities.persist(coach);
         team.players.getFirst().team = null;
+        team.players.getLast().retired = 1;
         request.entities.flush();
         request.entities.createQuery("from Player where id < 3", Player.class).getResultList();
         if (setsBothSides) {
