@@ -838,7 +838,8 @@ def test_a_worker_that_fails_releases_the_lease_that_it_was_handed(name: str) ->
             int("no number")
         except ValueError:
             lock.release()
-            threading.Semaphore().acquire()
+            lock.acquire()
+        lock.release()
 
     lock.acquire()
     in_thread(work)
