@@ -15,7 +15,7 @@ import java.util.UUID
  * Finds the changes that an entity's own row doesn't show: those of its loaded collections, and of the inverse side of
  * a one-to-one. None is set in place, as the program may be iterating over a collection, or be about to add to it.
  *
- * @param isNews Whether the session has loaded an entity under the lock, or has updated its references there.
+ * @param isNews Whether the session has loaded an entity under the lock, or has updated it there.
  * @param select Runs a query with the entity as the parameter `e`.
  */
 internal class ViewAssociations(
@@ -49,7 +49,9 @@ internal class ViewAssociations(
     private fun join(index: Int, type: Type, columns: String = "c", order: String = ""): List<Tuple> {
         val from = "${persister.entityName} e join e.${persister.propertyNames[index]} c"
         val types = (type as? EntityType)?.getAssociatedEntityPersister(session.factory)?.propertyTypes ?: arrayOf(type)
-        return withLobs(types, session) { select("select $columns from $from where e = :e $order") }
+        val rows = withLobs(types, session) { select("select $columns from $from where e = :e $order") }
+        // For elements with `@SoftDelete`, an empty collection gives one row of nulls.
+        return rows.filter { it.toArray().last() != null }
     }
 
     @Suppress("DEPRECATION") // Hibernate 6 and 7 share only this getter of the elements' type.

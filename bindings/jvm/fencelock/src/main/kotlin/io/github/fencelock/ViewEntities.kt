@@ -50,7 +50,7 @@ internal class ViewEntities private constructor() {
     /** The `nanoTime` at which each entity's row was read; absent if that was before the session's first acquire. */
     private val readTimes = WeakHashMap<EntityEntry, Long>()
 
-    /** The `nanoTime` at which each entity was loaded, or took a changed reference from its row. */
+    /** The `nanoTime` at which each entity was loaded, or took another session's change from its row. */
     private val changeTimes = WeakHashMap<EntityEntry, Long>()
 
     /** The entities that have missed a change, until their refresh. A flush may erase the evidence from the row. */
@@ -145,7 +145,7 @@ internal class ViewEntities private constructor() {
         }
         // What `@PostLoad` has derived is now old, and a second call could overwrite the program's changes.
         val derives = session.factory.eventEngine.callbackRegistry.hasRegisteredCallbacks(entity.javaClass, POST_LOAD)
-        if (plain.any { types[it] is EntityType }) changeTimes[entry] = System.nanoTime()
+        if (plain.any { updatable[it] }) changeTimes[entry] = System.nanoTime()
         val isNews = { other: EntityEntry -> changeTimes[other]?.let { it - grant.nanoTime >= 0 } == true }
         val isCurrent = !isHidden && proven.none { derives || it !in plain } &&
             ViewAssociations(entity, entry, session, isNews) { select(it, entity, session) }.areCurrent()

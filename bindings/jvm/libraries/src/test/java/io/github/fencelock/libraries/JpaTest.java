@@ -53,6 +53,7 @@ import org.hibernate.annotations.JdbcTypeCode;
 import org.hibernate.annotations.OptimisticLockType;
 import org.hibernate.annotations.OptimisticLocking;
 import org.hibernate.annotations.SQLRestriction;
+import org.hibernate.annotations.SoftDelete;
 import org.hibernate.type.SqlTypes;
 import org.hibernate.type.descriptor.WrapperOptions;
 import org.hibernate.type.descriptor.java.JavaType;
@@ -236,6 +237,7 @@ class JpaTest {
     @Id int id;
     @OneToMany(mappedBy = "team") List<Player> players;
     @OneToOne(mappedBy = "coached") Player coach;
+    @OneToMany(mappedBy = "team") Set<Fan> fans;
     @OneToMany @JoinColumn(name = "lender", insertable = false, updatable = false) Set<Player> lent;
     @ElementCollection @OrderColumn(name = "place") List<String> wins;
     @ElementCollection @MapKeyColumn(name = "season") Map<Integer, Integer> points;
@@ -252,6 +254,13 @@ class JpaTest {
     @OneToOne Team coached;
   }
 
+  @Entity(name = "Fan")
+  @SoftDelete
+  static class Fan {
+    @Id int id;
+    @ManyToOne Team team;
+  }
+
   static class Jpa {
     @Bean
     LocalContainerEntityManagerFactoryBean entities(Environment environment) {
@@ -260,7 +269,8 @@ class JpaTest {
       factory.setDataSource(new DriverManagerDataSource(url));
       factory.setJpaVendorAdapter(new HibernateJpaVendorAdapter());
       var types = Stream.of(Seat.class, Account.class, Terms.class, Limit.class, Ledger.class, Stock.class,
-          Remark.class, Purse.class, Letter.class, Price.class, Offer.class, Shelf.class, Book.class, Team.class, Player.class);
+          Remark.class, Purse.class, Letter.class, Price.class, Offer.class, Shelf.class, Book.class, Team.class, Player.class,
+          Fan.class);
       factory.setManagedTypes(PersistenceManagedTypes.of(types.map(Class::getName).toArray(String[]::new)));
       factory.setJpaPropertyMap(
           Map.of("hibernate.hbm2ddl.auto", "create", "hibernate.type.json_format_mapper", new CoinsColumn()));
@@ -311,7 +321,7 @@ class JpaTest {
           INSERT INTO Team_points (Team_id, season, points) VALUES (1, 2025, 30), (1, 2026, 40);
           INSERT INTO Team_offers (Team_id, city) VALUES (1, 'Bern'), (1, 'Oslo')""");
       Team team = findTeam();
-      Stream.of(team.players, team.lent, team.wins, team.points, team.offers).forEach(Hibernate::initialize);
+      Stream.of(team.players, team.fans, team.lent, team.wins, team.points, team.offers).forEach(Hibernate::initialize);
       return team;
     }
 
@@ -484,6 +494,7 @@ class JpaTest {
   @ValueSource(strings = {"UPDATE Team_wins SET place = 1 - place", "UPDATE Team_points SET points = 70 - points",
       "UPDATE Team_offers SET city = 'Bern'", "INSERT INTO Player (id, team_id) VALUES (9, 1)",
       "UPDATE Player SET lender = 1", "UPDATE Player SET retired = 1 WHERE id = 2",
+      "UPDATE Player SET lender = 1 WHERE id = 1",
       "DELETE FROM Player WHERE id = 1", "UPDATE Player SET team_id = 1", "UPDATE Player SET coached_id = 1 WHERE id = 3"})
   void aFindIsRefusedOnlyIfALoadedAssociationHasChanged(String change) {
     inRequest(request -> {
