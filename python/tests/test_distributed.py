@@ -687,9 +687,9 @@ def test_a_job_that_returns_early_frees_no_lease_of_a_generator(name: str, uses_
         with lock:
             yield
 
-    def job(has_work: bool) -> None:
+    def job(release: str) -> None:
         try:
-            if not has_work:
+            if not release:
                 return
             lock.acquire()
         finally:
@@ -698,7 +698,7 @@ def test_a_job_that_returns_early_frees_no_lease_of_a_generator(name: str, uses_
     request = in_block() if uses_with else holding(lock)
     next(request)
     with pytest.raises(fencelock.NotHeldError):
-        job(has_work=False)
+        job(release="")
     assert lock.locked()
     request.close()
     assert not lock.locked()

@@ -207,7 +207,7 @@ class TestTransactions < Minitest::Test
 
   def test_a_read_that_only_mentions_a_write_keeps_nothing_in_a_protected_transaction
     sql = "WITH one AS (SELECT 'update' AS \"delete\") SELECT id FROM rows FOR\n UPDATE /*action='update'*/ -- merge"
-    [sql, "SELECT $$with update, set$$", "WITH one AS (SELECT 'update', 'set') SELECT 1"].each do |text|
+    [sql, "SELECT $$with update, set$$", "WITH one AS (SELECT 'update', 'update-it', 'set') SELECT 1"].each do |text|
       refute(preventing_writes { kept_after? { connection.execute(text) } })
     end
   end

@@ -324,8 +324,8 @@ def _does_both(code: CodeType | None) -> bool:
         return False
     # The order of the bytecode would mislead: each early `return` has its copy of the `finally`.
     steps = sorted(dis.get_instructions(code), key=lambda step: step.line_number or 0)
-    names = (step.argval for step in steps if step.argval in ("acquire", "release"))
-    return next(names, None) == "acquire"
+    names = [step.argval for step in steps if step.opname.endswith("_ATTR")]
+    return "release" in names and "acquire" in names[: names.index("release")]
 
 
 def _handle_discard(key: LockKey, discarded: ref[Owners]) -> None:

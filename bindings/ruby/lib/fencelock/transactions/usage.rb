@@ -13,7 +13,7 @@ module Fencelock
       READ_WRITE = /READ\s+WRITE|transaction_read_only\W*(?:=|TO\b)|\b(?:ROLLBACK|RELEASE)\b(?!.*active_record_)/i
       # A change behind a `WITH`, which Active Record takes for a read. Literals count too, as their syntax varies.
       HIDDEN_WRITE = %r{\A(?>[\s(]|/\*.*?\*/|--[^\n]*)*WITH\b
-                        (?:.*\b(?:(?:INSERT|MERGE)\s+INTO|DELETE\s+FROM)|(?>.*?\bUPDATE[\s"`/-]).*\bSET)\b}imx
+                        (?:.*\b(?:(?:INSERT|MERGE)\s+INTO|DELETE\s+FROM)|(?>.*?\bUPDATE(?:[\s"`]|/\*|--)).*\bSET)\b}imx
 
       # The names of the statements by which Active Record reads the schema, and begins a transaction just before that.
       INTERNAL_NAMES = %w[SCHEMA TRANSACTION].freeze

@@ -51,7 +51,7 @@ internal class ViewAssociations(
         val types = (type as? EntityType)?.getAssociatedEntityPersister(session.factory)?.propertyTypes ?: arrayOf(type)
         val rows = withLobs(types, session) { select("select $columns from $from where e = :e $order") }
         // For elements with `@SoftDelete`, an empty collection gives one row of nulls.
-        return rows.filter { it.toArray().last() != null }
+        return rows.filter { type !is EntityType || it.toArray().last() != null }
     }
 
     @Suppress("DEPRECATION") // Hibernate 6 and 7 share only this getter of the elements' type.

@@ -549,6 +549,7 @@ class JpaTest {
         request.entities.persist(coach);
         team.players.getFirst().team = null;
         team.players.getLast().retired = 1;
+        team.offers.add(new Terms());
         request.entities.flush();
         request.entities.createQuery("from Player where id < 3", Player.class).getResultList();
         if (setsBothSides) {
