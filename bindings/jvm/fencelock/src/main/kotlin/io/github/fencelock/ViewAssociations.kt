@@ -100,11 +100,13 @@ internal class ViewAssociations(
         if (isNews(entry)) return false
         val state: Array<Any?> = entry.loadedState ?: return isLinked
         val link = state.getOrNull(entry.persister.propertyNames.indexOf(mappedBy))
-        val isToEntity = { one: Any? ->
+        val pointsHere = { one: Any? ->
             one == id || (persister.mappedClass.isInstance(one) && idOf(one) == idOf(entity))
         }
-        if (link is PersistentCollection<*>) return link.wasInitialized() && elementsOf(link).any(isToEntity) == isLinked
-        if (isLinked && isToEntity(link)) return true
+        if (link is PersistentCollection<*>) {
+            return link.wasInitialized() && elementsOf(link).any(pointsHere) == isLinked
+        }
+        if (isLinked && pointsHere(link)) return true
         // The session may have written a plain column, or one that an `@SQLRestriction` reads.
         val types = entry.persister.propertyTypes
         val row: Array<Any?> =

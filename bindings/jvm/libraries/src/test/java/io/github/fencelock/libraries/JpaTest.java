@@ -269,8 +269,8 @@ class JpaTest {
       factory.setDataSource(new DriverManagerDataSource(url));
       factory.setJpaVendorAdapter(new HibernateJpaVendorAdapter());
       var types = Stream.of(Seat.class, Account.class, Terms.class, Limit.class, Ledger.class, Stock.class,
-          Remark.class, Purse.class, Letter.class, Price.class, Offer.class, Shelf.class, Book.class, Team.class, Player.class,
-          Fan.class);
+          Remark.class, Purse.class, Letter.class, Price.class, Offer.class, Shelf.class, Book.class, Team.class,
+          Player.class, Fan.class);
       factory.setManagedTypes(PersistenceManagedTypes.of(types.map(Class::getName).toArray(String[]::new)));
       factory.setJpaPropertyMap(
           Map.of("hibernate.hbm2ddl.auto", "create", "hibernate.type.json_format_mapper", new CoinsColumn()));
@@ -494,8 +494,8 @@ class JpaTest {
   @ValueSource(strings = {"UPDATE Team_wins SET place = 1 - place", "UPDATE Team_points SET points = 70 - points",
       "UPDATE Team_offers SET city = 'Bern'", "INSERT INTO Player (id, team_id) VALUES (9, 1)",
       "UPDATE Player SET lender = 1", "UPDATE Player SET retired = 1 WHERE id = 2",
-      "UPDATE Player SET lender = 1 WHERE id = 1",
-      "DELETE FROM Player WHERE id = 1", "UPDATE Player SET team_id = 1", "UPDATE Player SET coached_id = 1 WHERE id = 3"})
+      "UPDATE Player SET lender = 1 WHERE id = 1", "DELETE FROM Player WHERE id = 1",
+      "UPDATE Player SET team_id = 1", "UPDATE Player SET coached_id = 1 WHERE id = 3"})
   void aFindIsRefusedOnlyIfALoadedAssociationHasChanged(String change) {
     inRequest(request -> {
       Team team = request.loadTeam();
