@@ -14,5 +14,8 @@ if [[ "${BACKEND:-}" == zookeeper && -z "${FENCELOCK_ZOOKEEPER:-}" ]]; then
     export FENCELOCK_ZOOKEEPER="$TOOLS/zookeeper-3.9/lib/*"
 fi
 [[ -n "${FENCELOCK_PREBUILT:-}" ]] || "$(find_python)" scripts/build/workspace.py all
-exec "$CARGO_TARGET_DIR/debug/torture" --seconds "${SECONDS_:-60}" --backend "${BACKEND:-redis}" \
+# Kubernetes' API server needs milliseconds of CPU for a request. With two processes of each language, it can't keep up
+# on a small machine, and no bound on recovery holds for an overloaded server.
+[[ "${BACKEND:-}" != kubernetes ]] || processes=1
+exec "$CARGO_TARGET_DIR/debug/torture" --seconds "${SECONDS_:-60}" --backend "${BACKEND:-redis}" --processes "${processes:-2}" \
     ${SEED:+--seed "$SEED"} ${FAULTS:+--faults "$FAULTS"} ${REPORT:+--report "$REPORT"}
