@@ -136,7 +136,7 @@ mod tests {
             ("memory:", "", true),
             ("kubernetes+http://host/a", "`kubernetes`", cfg!(feature = "kubernetes")),
             ("postgres://user@host", "`postgres`", cfg!(feature = "postgres")),
-            ("rediss://host?danger_accept_invalid_certs=true", "`tls`", cfg!(feature = "tls")),
+            ("rediss://host?danger_accept_invalid_certs=true", "`ring`", cfg!(feature = "tls")),
         ] {
             let target = url::parse(url).and_then(|url| Target::new(url, &ClientOptions::new()));
             assert_eq!(target.is_ok(), is_there, "{url}");
