@@ -324,7 +324,7 @@ def _does_both(code: CodeType | None) -> bool:
         return False
     # The order of the bytecode would mislead: each early `return` has its copy of the `finally`.
     steps = sorted(dis.get_instructions(code), key=lambda step: step.line_number or 0)
-    names = [step.argval for step in steps if step.opname.endswith("_ATTR")]
+    names = [step.argval for step in steps if step.opcode in dis.hasname]
     return "release" in names and "acquire" in names[: names.index("release")]
 
 

@@ -50,8 +50,8 @@ internal class ViewAssociations(
         val from = "${persister.entityName} e join e.${persister.propertyNames[index]} c"
         val types = (type as? EntityType)?.getAssociatedEntityPersister(session.factory)?.propertyTypes ?: arrayOf(type)
         val rows = withLobs(types, session) { select("select $columns from $from where e = :e $order") }
-        // For elements with `@SoftDelete`, an empty collection gives one row of nulls.
-        return rows.filter { type !is EntityType || it.toArray().last() != null }
+        // With `@SoftDelete`, an empty collection gives one row of nulls.
+        return rows.filter { !isBlank(type, it.toArray().last()) }
     }
 
     @Suppress("DEPRECATION") // Hibernate 6 and 7 share only this getter of the elements' type.
@@ -62,7 +62,7 @@ internal class ViewAssociations(
         // The query would show what a `@Filter` has kept out of the collection.
         if (role.isAffectedByEnabledFilters(session) || partsOf(type).any(Type::isAnyType)) return true
         val snapshot = state.snapshot ?: return true
-        val old = elementsOf(snapshot)
+        val old = elementsOf(snapshot).filterNot { isBlank(type, it) }
         val isKeyUpdatable = role.attributeMapping.keyDescriptor.keyPart.getSelectable(0).isUpdateable
         val isInverse = role.isInverse || (role.isOneToMany && !isKeyUpdatable && !role.hasIndex())
         if (isInverse && type is EntityType) return isInverseCurrent(index, type, old, role.mappedByProperty)
@@ -125,6 +125,10 @@ internal class ViewAssociations(
         else -> value.takeIf { it is String || it is Int || it is Long || it is UUID || it is Enum<*> }
     }
 }
+
+/** Whether all columns of a value are null. Hibernate stores such an element, but doesn't load it. */
+private fun isBlank(type: Type, value: Any?): Boolean = value == null ||
+    (type is ComponentType && type.subtypes.indices.all { type.getPropertyValue(value, it) == null })
 
 /** Returns the elements of a collection, the values of a map, or a reference by itself. */
 private fun elementsOf(value: Any?): List<Any> =

@@ -242,6 +242,7 @@ class JpaTest {
     @ElementCollection @OrderColumn(name = "place") List<String> wins;
     @ElementCollection @MapKeyColumn(name = "season") Map<Integer, Integer> points;
     @ElementCollection Set<Terms> offers;
+    @ElementCollection @SoftDelete Set<String> mottos;
   }
 
   @Entity(name = "Player")
@@ -319,9 +320,10 @@ class JpaTest {
           INSERT INTO Player (id, team_id) VALUES (1, 1), (2, 1), (3, 2);
           INSERT INTO Team_wins (Team_id, place, wins) VALUES (1, 0, 'cup'), (1, 1, 'league');
           INSERT INTO Team_points (Team_id, season, points) VALUES (1, 2025, 30), (1, 2026, 40);
-          INSERT INTO Team_offers (Team_id, city) VALUES (1, 'Bern'), (1, 'Oslo')""");
+          INSERT INTO Team_offers (Team_id, city) VALUES (1, 'Bern'), (1, 'Oslo'), (1, NULL)""");
       Team team = findTeam();
-      Stream.of(team.players, team.fans, team.lent, team.wins, team.points, team.offers).forEach(Hibernate::initialize);
+      Stream.of(team.players, team.fans, team.lent, team.wins, team.points, team.offers, team.mottos)
+          .forEach(Hibernate::initialize);
       return team;
     }
 
