@@ -1,7 +1,10 @@
 // An exit frees a lock only after the program's last write, and the library lets its threads and
 // its process end. Each case runs in a child, and takes the lock of its own name.
 #include "check.h"
+#include <linux/io_uring.h>
 #include <pthread.h>
+#include <sys/mman.h>
+#include <sys/syscall.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -92,6 +95,27 @@ static void leave_a_child(void) {
   CHECK(popen("cat", "w") != NULL);
 }
 
+static void *map_ring(int ring, size_t size, off_t part) {
+  void *mapped = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_SHARED, ring, part);
+  CHECK(mapped != MAP_FAILED);
+  return mapped;
+}
+
+// The kernel lists a worker of io_uring among the threads for 5 s after its last request.
+static void leave_an_idle_worker_of_the_kernel(void) {
+  take();
+  struct io_uring_params params = {};
+  int ring = (int)syscall(SYS_io_uring_setup, 1, &params);
+  // Where io_uring is forbidden, as in most containers, no program has such a worker.
+  if (ring < 0)
+    return;
+  struct io_uring_sqe *request = map_ring(ring, sizeof *request, IORING_OFF_SQES);
+  *request = (struct io_uring_sqe){.opcode = IORING_OP_NOP, .flags = IOSQE_ASYNC};
+  unsigned *queue = map_ring(ring, params.sq_off.array + sizeof *queue, IORING_OFF_SQ_RING);
+  queue[params.sq_off.tail / sizeof *queue] = 1;
+  CHECK(syscall(SYS_io_uring_enter, ring, 1, 1, IORING_ENTER_GETEVENTS, NULL, 0) == 1);
+}
+
 // A later client has to start the threads again.
 static void *use_two_clients(void *) {
   OK(fencelock_set_log(FENCELOCK_LOG_DEBUG, ignore_line, NULL, &error));
@@ -143,6 +167,7 @@ static const struct {
     CASE(leave_a_thread, false),
     CASE(leave_a_thread_and_a_forgotten_lease, false),
     CASE(leave_a_child, false),
+    CASE(leave_an_idle_worker_of_the_kernel, true),
     CASE(end_the_main_thread, true),
     CASE(cancel_a_thread, true),
 };

@@ -63,7 +63,8 @@ mod glibc {
     use std::ffi::{c_int, c_void};
     use std::panic::catch_unwind;
     use std::ptr::null_mut;
-    use std::{fs, io};
+    use std::time::{Duration, Instant};
+    use std::{fs, io, thread};
 
     use rustix::thread::gettid;
 
@@ -73,8 +74,21 @@ mod glibc {
 
     /// The kernel's flag for a thread that has ended, and is still listed for a moment.
     const PF_EXITING: u64 = 0x4;
+    /// The kernel's flag for a worker of `io_uring`. libuv gets one now and then, which idles for 5 s.
+    const PF_IO_WORKER: u64 = 0x10;
+    /// How long the exit waits for such a worker to finish its request.
+    const IO_WORKER_TIMEOUT: Duration = Duration::from_millis(100);
     /// The one thread that Node doesn't stop at its exit. It only waits for the debugger's signal.
     const NODE_INSPECTOR: &str = "(SignalInspector";
+
+    /// What the other threads may still write. The later variants outweigh the earlier ones.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+    enum Writes {
+        Nothing,
+        /// The request that a worker of `io_uring` may be running.
+        OneRequest,
+        Anything,
+    }
 
     unsafe extern "C" {
         fn __cxa_atexit(
@@ -93,7 +107,7 @@ mod glibc {
 
     extern "C" fn close_last(_: *mut c_void) {
         without_cancellation(|| {
-            let is_alone = || !process_has_children() && has_other_threads().is_ok_and(|has| !has);
+            let is_alone = || !process_has_children() && wait_until_no_thread_writes();
             if catch_unwind(is_alone).unwrap_or(false) {
                 // SAFETY: NULL stands for all streams, and no other thread can have locked one.
                 unsafe { libc::fflush(null_mut()) };
@@ -104,8 +118,22 @@ mod glibc {
         });
     }
 
-    /// Whether a thread besides this one could run code of the program.
-    fn has_other_threads() -> io::Result<bool> {
+    /// Returns false if a thread besides this one may still write data of the program.
+    fn wait_until_no_thread_writes() -> bool {
+        let began = Instant::now();
+        loop {
+            match writes_of_other_threads() {
+                // The kernel has no event for a worker that becomes idle.
+                Ok(Writes::OneRequest) if began.elapsed() < IO_WORKER_TIMEOUT => {
+                    thread::sleep(Duration::from_millis(1));
+                }
+                writes => return matches!(writes, Ok(Writes::Nothing)),
+            }
+        }
+    }
+
+    fn writes_of_other_threads() -> io::Result<Writes> {
+        let mut writes = Writes::Nothing;
         let mut own = OWN_THREADS.get().map_or_default(|threads| threads.lock().clone());
         own.push(gettid());
         for thread in fs::read_dir("/proc/self/task")? {
@@ -115,20 +143,27 @@ mod glibc {
                 continue;
             }
             match fs::read(thread.path().join("stat")) {
-                Ok(stat) if can_write(&String::from_utf8_lossy(&stat)) => return Ok(true),
-                Ok(_) => {}
+                Ok(stat) => writes = writes.max(writes_of(&String::from_utf8_lossy(&stat))),
                 // The thread has ended since it was listed.
                 Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ESRCH)) => {}
                 Err(error) => return Err(error),
             }
         }
-        Ok(false)
+        Ok(writes)
     }
 
-    /// Reads a thread's `stat`: its id, its name in parentheses, six other fields, and its flags.
-    fn can_write(stat: &str) -> bool {
-        let Some((name, fields)) = stat.rsplit_once(") ") else { return true };
+    /// Reads a thread's `stat`: its id, its name in parentheses, its state, five other fields, and
+    /// its flags.
+    fn writes_of(stat: &str) -> Writes {
+        let Some((name, fields)) = stat.rsplit_once(") ") else { return Writes::Anything };
         let flags = fields.split(' ').nth(6).and_then(|flags| flags.parse::<u64>().ok());
-        flags.is_none_or(|flags| flags & PF_EXITING == 0) && !name.ends_with(NODE_INSPECTOR)
+        let has = |flag| flags.is_some_and(|flags| flags & flag != 0);
+        if has(PF_EXITING) || name.ends_with(NODE_INSPECTOR) {
+            Writes::Nothing
+        } else if has(PF_IO_WORKER) {
+            if fields.starts_with('S') { Writes::Nothing } else { Writes::OneRequest }
+        } else {
+            Writes::Anything
+        }
     }
 }
