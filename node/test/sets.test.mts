@@ -224,6 +224,19 @@ test("leases outlive the array of their set, and a set lives as long as its sign
     assert.deepEqual([result.code, result.output], [0, "gc-d\n"], result.errors);
 });
 
+test("the signal of a dropped set without renewal aborts at its expiry", async () => {
+    const code = `import { connect } from "fencelock";
+        const client = await connect(undefined, ${JSON.stringify(PATIENT)});
+        const locks = client.lockAll(["dropped-a", "dropped-b"].map((name) => client.lock(name, { ttl: 1000, renew: false })));
+        const ticking = setInterval(gc, 20);
+        const signal = await locks.acquire().then((leases) => AbortSignal.any([leases.signal]));
+        if (!signal.aborted) await new Promise((lost) => signal.addEventListener("abort", lost));
+        clearInterval(ticking);
+        console.log(signal.reason.reason);`;
+    const result = await run(server.url, code, "--expose-gc");
+    assert.deepEqual([result.code, result.output], [0, "expired\n"], result.errors);
+});
+
 test("a body that only waits for a loss keeps its set from being garbage-collected", async () => {
     const code = `import { connect } from "fencelock";
         const client = await connect(undefined, ${JSON.stringify(PATIENT)});

@@ -185,6 +185,11 @@ export class LeaseSet {
             this.#controller = deferringController();
             setsBySignal.set(this.#controller.signal, this);
             this.#watchForLoss();
+            // A program may drop locks that expire by themselves, and keep only a listener. Such a lease is kept while it is
+            // watched, and its callback keeps the set.
+            for (const lease of this.members.filter(({ lock }) => !lock.isRenewed)) {
+                lease.onLost(() => this.#reportLoss());
+            }
         }
         // A blocked event loop may not have delivered the loss yet.
         this.#reportLoss();
