@@ -3,6 +3,7 @@ import gc
 import logging
 import os
 import pickle
+import runpy
 import socket
 import threading
 import time
@@ -10,6 +11,7 @@ from collections.abc import Callable, Generator, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from contextvars import Context, copy_context
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -702,6 +704,82 @@ def test_a_job_that_returns_early_frees_no_lease_of_a_generator(name: str, uses_
     assert lock.locked()
     request.close()
     assert not lock.locked()
+
+
+@pytest.mark.parametrize("text", ["", "no number"])
+def test_a_job_that_skips_its_helpers_acquire_frees_no_other_lease(name: str, text: str) -> None:
+    lock = DistributedLock(name)
+
+    def take(timeout: float) -> None:
+        lock.acquire(timeout=timeout)
+
+    def give() -> None:
+        lock.release()
+
+    def job(text: str, work: Callable[[], None]) -> None:
+        try:
+            if not text:
+                return
+            take(float(text))
+            work()
+        finally:
+            give()
+
+    def run_second_job() -> None:
+        with pytest.raises(fencelock.NotHeldError):
+            in_thread(lambda: job(text, run_second_job))
+        assert lock.locked()
+
+    job(str(HANG_LIMIT), run_second_job)
+    assert not lock.locked()
+
+
+def test_the_helpers_of_one_dispatcher_hand_a_lease_to_another_thread(name: str) -> None:
+    lock = DistributedLock(name)
+
+    def take() -> None:
+        lock.acquire()
+
+    def give() -> None:
+        try:
+            assert lock.locked()
+        finally:
+            lock.release()
+
+    def dispatch(message: str) -> None:
+        if message == "begin":
+            take()
+        else:
+            give()
+
+    dispatch("begin")
+    in_thread(lambda: dispatch("end"))
+    assert not lock.locked()
+
+
+def test_a_function_releases_what_it_has_acquired_in_another_context(name: str) -> None:
+    lock = DistributedLock(name)
+
+    def take() -> None:
+        lock.acquire()
+
+    try:
+        Context().run(take)
+    finally:
+        lock.release()
+    assert not lock.locked()
+
+
+def test_a_script_that_skips_a_bare_acquire_frees_no_other_lease(name: str, tmp_path: Path) -> None:
+    lock = DistributedLock(name)
+    script = tmp_path / "job.py"
+    script.write_text("try:\n    acquire(timeout=float('x'))\nfinally:\n    release()\n")
+    methods = {"acquire": lock.acquire, "release": lock.release}
+    lock.acquire()
+    with pytest.raises(fencelock.NotHeldError):
+        in_thread(lambda: runpy.run_path(str(script), methods))
+    assert lock.locked()
+    lock.release()
 
 
 def test_a_failure_counts_until_the_callers_next_acquire_of_that_object(name: str) -> None:

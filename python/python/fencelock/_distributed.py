@@ -86,9 +86,10 @@ class DistributedLock:
 
     Any thread may release if there is no doubt whose lease that is: if one caller at a time has
     used the object, or the generator that acquired releases, as in a dependency of FastAPI.
-    Otherwise only the thread that acquired can. So a `finally: release()` after a timeout, or after
-    an error before its `acquire()`, can't release another caller's lock. A `with` releases its own
-    lease in any thread. With gevent and eventlet, each greenlet counts as a thread.
+    Otherwise only the thread that acquired can. So a `finally: release()` after a timeout can't
+    release another caller's lock. Put the `acquire()` before the `try`: a thread that has skipped
+    it can look like one that was handed the lock. A `with` releases its own lease in any thread.
+    With gevent and eventlet, each greenlet counts as a thread.
 
     Args:
         lock_name: The lock's name, 1 to 512 bytes in UTF-8.

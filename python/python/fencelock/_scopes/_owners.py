@@ -15,6 +15,8 @@ generator, alone if:
 - The releaser's own last acquire has failed.
 - The function that releases has an acquire of its own, which it has skipped. That is assumed if an
   error is passing through it, or if the function that acquired has a release of its own.
+- The release comes from a function's `finally` clause, and another thread has acquired in that same
+  function. Both calls may go through helpers or a framework's hooks.
 - A pool called `acquire` itself, as for `asyncio.to_thread`, and another acquire has begun since.
   Nothing links a pool's calls, so the release may follow that acquire's timeout.
 """
@@ -72,7 +74,7 @@ class Hold:
     __slots__ = (
         "__weakref__",
         "caller",
-        "code",
+        "calls",
         "generators",
         "is_of_block",
         "key",
@@ -87,8 +89,8 @@ class Hold:
         self.key = key
         self.waits = waits
         self.caller = _this_caller()
-        # The function that has called `acquire`.
-        self.code: CodeType | None = None
+        # The functions that led to `acquire` and their instructions' offsets, the innermost first.
+        self.calls: list[tuple[CodeType, int]] = []
         # The generators and coroutines around that call, by their ids, with the innermost first.
         self.generators: dict[int, ref[object]] = {}
         # How many acquires its object had begun, with this one.
@@ -110,6 +112,11 @@ class Hold:
     def is_only_of(self, caller: _Caller) -> bool:
         """Whether this caller has acquired, and not for a generator that is suspended now."""
         return self.caller is caller and not _read_state(self.find_generator(), "suspended")
+
+    def is_from_same_job(self, frame: FrameType) -> bool:
+        """Whether a frame runs a `finally` clause of a function that has led to this acquire."""
+        offsets = (offset for code, offset in self.calls if code is frame.f_code)
+        return any(_is_finally(frame.f_code, frame.f_lasti, offset) for offset in offsets)
 
     def take_lease(self) -> Lease | None:
         """Ends the hold, and returns its lease."""
@@ -174,7 +181,7 @@ mistake, so it is not logged again.
 """
 
 _MAX_FRAMES: Final = 6
-"""How far a call may be from its generator, through the program's helpers or our properties."""
+"""How far a call may be from its job or generator, through helpers or our properties."""
 
 _MAX_REMEMBERED_LOCKS: Final = 1024
 """`_released_by_new_object` is emptied at this size, as each lock may have another name."""
@@ -189,22 +196,11 @@ class Owners:
         sole: The hold that any thread may release, if there is one.
     """
 
-    __slots__ = (
-        "__weakref__",
-        "_by_generator",
-        "_callers",
-        "_calls",
-        "_outcomes",
-        "cells",
-        "is_shared",
-        "sole",
-    )
-
     def __init__(self, thread_local: bool) -> None:
         self.cells = Cells(thread_local)
         self.is_shared = False
         self.sole: Hold | None = None
-        self._by_generator: WeakKeyDictionary[object, Hold] | None = None
+        self._by_generator: WeakKeyDictionary[object, Hold] = WeakKeyDictionary()
         self._callers: set[_Caller] = set()
         self._calls = 0
         # How each caller's last acquire has ended. A hold would keep its caller alive.
@@ -218,11 +214,10 @@ class Owners:
             self._callers.add(hold.caller)
             if len(self._callers) > 1:
                 self.is_shared, self.sole = True, None
-        hold.code = frame and frame.f_code
-        for generator in _generators_around(frame):
+        frames = _frames_from(frame)
+        hold.calls = [(one.f_code, one.f_lasti) for one in frames]
+        for generator in _generators_of(frames):
             hold.generators[id(generator)] = ref(generator)
-            if self._by_generator is None:
-                self._by_generator = WeakKeyDictionary()
             if not self._by_generator.setdefault(generator, hold).is_held():
                 self._by_generator[generator] = hold
         return ref(hold), ref(self, partial(_handle_discard, hold.key)), self.cells
@@ -255,9 +250,7 @@ class Owners:
         return caller in self._outcomes and self._outcomes[caller].has_failed
 
     def _find_by_generator(self, key: LockKey, frame: FrameType | None) -> Hold | None:
-        if self._by_generator is None:
-            return None
-        for generator in _generators_around(frame):
+        for generator in _generators_of(_frames_from(frame)):
             if (own := self._by_generator.get(generator)) and own.find_generator() is generator:
                 return own
             # Python clears the weak references to a dropped generator before its `finally` runs.
@@ -271,19 +264,23 @@ class Owners:
         if own is not None and own.lease is not None:
             return own
         has_failed = self._has_failed(caller) or (own is not None and own.outcome.has_failed)
-        for hold in (self.cells.for_caller().hold, None if self.is_shared else self.sole):
+        of_thread = self.cells.for_caller().hold
+        for hold in (of_thread, None if self.is_shared else self.sole):
             if hold is not None and hold.lease is not None:
                 if hold.is_only_of(caller):
                     return hold
+                acquirer = hold.calls[0][0] if hold.calls else None
                 has_acquire = _does_both(frame and frame.f_code)
                 # A generator without a release of its own has acquired for its consumer.
-                has_skipped = has_acquire and (hold.is_of_block or _does_both(hold.code))
+                has_skipped = has_acquire and (hold.is_of_block or _does_both(acquirer))
                 if hold.caller is caller:
                     return None if has_failed or has_skipped else hold
-                is_direct = hold.code is not None and "acquire" in hold.code.co_names
+                is_direct = acquirer is not None and "acquire" in acquirer.co_names
                 is_by_pool = not (is_direct or hold.generators)
                 has_rival = is_by_pool and hold.number != self._calls
                 has_skipped |= has_acquire and sys.exception() is not None and not is_by_pool
+                if hold is not of_thread:
+                    has_skipped |= any(map(hold.is_from_same_job, _frames_from(frame)))
                 return None if has_failed or has_skipped or has_rival else hold
         return None
 
@@ -300,16 +297,18 @@ class Owners:
         return hold
 
 
-def _generators_around(frame: FrameType | None) -> list[object]:
-    """Returns the generators and coroutines that run this frame, with the innermost first."""
-    found: list[object] = []
-    for _ in range(_MAX_FRAMES):
-        if frame is None:
-            break
-        if (generator := frame.f_generator) is not None:
-            found.append(generator)
+def _frames_from(frame: FrameType | None) -> list[FrameType]:
+    """Returns this frame and its nearest callers."""
+    frames: list[FrameType] = []
+    while frame is not None and len(frames) < _MAX_FRAMES:
+        frames.append(frame)
         frame = frame.f_back
-    return found
+    return frames
+
+
+def _generators_of(frames: list[FrameType]) -> list[object]:
+    """Returns the generators and coroutines that run these frames."""
+    return [generator for frame in frames if (generator := frame.f_generator) is not None]
 
 
 def _read_state(generator: object, name: str) -> bool:
@@ -326,6 +325,15 @@ def _does_both(code: CodeType | None) -> bool:
     steps = sorted(dis.get_instructions(code), key=lambda step: step.line_number or 0)
     names = [step.argval for step in steps if step.opcode in dis.hasname]
     return "release" in names and "acquire" in names[: names.index("release")]
+
+
+@lru_cache(256)
+def _is_finally(code: CodeType, offset: int, acquire_offset: int) -> bool:
+    """Whether the call at `offset` is in a `finally` clause, and is not that which acquired."""
+    steps = {step.offset: (step.opname, step.positions) for step in dis.get_instructions(code)}
+    # Python compiles such a clause once for each way to leave its `try`.
+    call = steps.get(offset)
+    return call != steps.get(acquire_offset) and list(steps.values()).count(call) > 1
 
 
 def _handle_discard(key: LockKey, discarded: ref[Owners]) -> None:
