@@ -101,19 +101,37 @@ static void *map_ring(int ring, size_t size, off_t part) {
   return mapped;
 }
 
-// The kernel lists a worker of io_uring among the threads for 5 s after its last request.
-static void leave_an_idle_worker_of_the_kernel(void) {
-  take();
+// Gives a request to a worker of io_uring, which the kernel lists among the threads. Returns false
+// where io_uring is forbidden, as in most containers.
+static bool submit_to_a_worker(struct io_uring_sqe request, unsigned awaited) {
   struct io_uring_params params = {};
   int ring = (int)syscall(SYS_io_uring_setup, 1, &params);
-  // Where io_uring is forbidden, as in most containers, no program has such a worker.
   if (ring < 0)
-    return;
-  struct io_uring_sqe *request = map_ring(ring, sizeof *request, IORING_OFF_SQES);
-  *request = (struct io_uring_sqe){.opcode = IORING_OP_NOP, .flags = IOSQE_ASYNC};
+    return false;
+  request.flags = IOSQE_ASYNC;
+  *(struct io_uring_sqe *)map_ring(ring, sizeof request, IORING_OFF_SQES) = request;
   unsigned *queue = map_ring(ring, params.sq_off.array + sizeof *queue, IORING_OFF_SQ_RING);
   queue[params.sq_off.tail / sizeof *queue] = 1;
-  CHECK(syscall(SYS_io_uring_enter, ring, 1, 1, IORING_ENTER_GETEVENTS, NULL, 0) == 1);
+  CHECK(syscall(SYS_io_uring_enter, ring, 1, awaited, IORING_ENTER_GETEVENTS, NULL, 0) == 1);
+  return true;
+}
+
+static void leave_an_idle_worker_of_the_kernel(void) {
+  take();
+  submit_to_a_worker((struct io_uring_sqe){.opcode = IORING_OP_NOP}, 1);
+}
+
+// The worker sleeps until the first pipe has data, and would then write it to the second.
+static void leave_a_blocked_worker_of_the_kernel(void) {
+  take();
+  int from[2], to[2];
+  CHECK(pipe(from) == 0 && pipe(to) == 0);
+  struct io_uring_sqe splice = {.opcode = IORING_OP_SPLICE, .len = 1};
+  splice.splice_fd_in = from[0];
+  splice.fd = to[1];
+  splice.splice_off_in = splice.off = UINT64_MAX;
+  if (!submit_to_a_worker(splice, 0))
+    start(sleep_for_ever);
 }
 
 // A later client has to start the threads again.
@@ -168,6 +186,7 @@ static const struct {
     CASE(leave_a_thread_and_a_forgotten_lease, false),
     CASE(leave_a_child, false),
     CASE(leave_an_idle_worker_of_the_kernel, true),
+    CASE(leave_a_blocked_worker_of_the_kernel, false),
     CASE(end_the_main_thread, true),
     CASE(cancel_a_thread, true),
 };

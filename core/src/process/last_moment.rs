@@ -62,6 +62,7 @@ extern "C" fn run_destructor() {
 mod glibc {
     use std::ffi::{c_int, c_void};
     use std::panic::catch_unwind;
+    use std::path::Path;
     use std::ptr::null_mut;
     use std::time::{Duration, Instant};
     use std::{fs, io, thread};
@@ -76,6 +77,8 @@ mod glibc {
     const PF_EXITING: u64 = 0x4;
     /// The kernel's flag for a worker of `io_uring`. libuv gets one now and then, which idles for 5 s.
     const PF_IO_WORKER: u64 = 0x10;
+    /// The function in which such a worker sleeps between requests. It can also sleep within one.
+    const IDLE_IO_WORKER: &[u8] = b"io_wq_worker";
     /// How long the exit waits for such a worker to finish its request.
     const IO_WORKER_TIMEOUT: Duration = Duration::from_millis(100);
     /// The one thread that Node doesn't stop at its exit. It only waits for the debugger's signal.
@@ -142,8 +145,8 @@ mod glibc {
             if own.iter().any(|own| Some(own.as_raw_nonzero()) == id) {
                 continue;
             }
-            match fs::read(thread.path().join("stat")) {
-                Ok(stat) => writes = writes.max(writes_of(&String::from_utf8_lossy(&stat))),
+            match writes_of(&thread.path()) {
+                Ok(of_thread) => writes = writes.max(of_thread),
                 // The thread has ended since it was listed.
                 Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ESRCH)) => {}
                 Err(error) => return Err(error),
@@ -152,18 +155,21 @@ mod glibc {
         Ok(writes)
     }
 
-    /// Reads a thread's `stat`: its id, its name in parentheses, its state, five other fields, and
-    /// its flags.
-    fn writes_of(stat: &str) -> Writes {
-        let Some((name, fields)) = stat.rsplit_once(") ") else { return Writes::Anything };
+    /// Reads a thread's folder. Its `stat` has its id, its name in parentheses, six other fields,
+    /// and its flags.
+    fn writes_of(thread: &Path) -> io::Result<Writes> {
+        let stat = String::from_utf8_lossy_owned(fs::read(thread.join("stat"))?);
+        let Some((name, fields)) = stat.rsplit_once(") ") else { return Ok(Writes::Anything) };
         let flags = fields.split(' ').nth(6).and_then(|flags| flags.parse::<u64>().ok());
         let has = |flag| flags.is_some_and(|flags| flags & flag != 0);
-        if has(PF_EXITING) || name.ends_with(NODE_INSPECTOR) {
+        Ok(if has(PF_EXITING) || name.ends_with(NODE_INSPECTOR) {
             Writes::Nothing
-        } else if has(PF_IO_WORKER) {
-            if fields.starts_with('S') { Writes::Nothing } else { Writes::OneRequest }
-        } else {
+        } else if !has(PF_IO_WORKER) {
             Writes::Anything
-        }
+        } else if fs::read(thread.join("wchan")).is_ok_and(|place| place == IDLE_IO_WORKER) {
+            Writes::Nothing
+        } else {
+            Writes::OneRequest
+        })
     }
 }
