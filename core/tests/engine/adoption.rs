@@ -1,13 +1,13 @@
 //! `detach` and `adopt` under races and failures. The scenarios have the usual cases.
 
-use std::sync::Barrier;
+use std::sync::{Barrier, mpsc};
 use std::thread;
 use std::time::Duration;
 
 use fencelock::blocking::Client;
 use fencelock::{ClientOptions, ErrorKind, LossReason};
 
-use crate::common::{FAILING_WAIT, LONG_TTL, Stage, eventually};
+use crate::common::{FAILING_WAIT, HANG_LIMIT, LONG_TTL, Stage, eventually};
 
 const KEEP: Option<Duration> = Some(Duration::from_secs(300));
 
@@ -58,7 +58,10 @@ fn a_detach_without_a_response_says_that_the_lock_may_stay_taken() {
     let client = Client::connect_with(&stage.url(), options).unwrap();
     let lease = client.lock("a").ttl(LONG_TTL).acquire().unwrap();
     stage.query::<()>("CLIENT PAUSE 300000 WRITE");
-    let error = lease.detach(KEEP).unwrap_err();
+    // A blocked thread would report a stalled engine instead, if that gets no core for a second.
+    let (done, outcome) = mpsc::channel();
+    let _detach = lease.begin_detach(KEEP, move |text| done.send(text).unwrap()).unwrap();
+    let error = outcome.recv_timeout(HANG_LIMIT).unwrap().unwrap_err();
     assert!(error.to_string().contains("keep the client open"), "{error}");
     stage.query::<()>("CLIENT UNPAUSE");
     eventually("the lock is free", || !stage.query::<bool>("EXISTS a"));
