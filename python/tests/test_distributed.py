@@ -740,17 +740,18 @@ def test_the_helpers_of_one_dispatcher_hand_a_lease_to_another_thread(name: str)
     def take() -> None:
         lock.acquire()
 
-    def give() -> None:
+    def give(reason: str) -> None:
         try:
-            assert lock.locked()
+            assert reason == "done"
         finally:
             lock.release()
 
     def dispatch(message: str) -> None:
         if message == "begin":
             take()
-        else:
-            give()
+            return
+        # Python compiles this call twice, as it does one in a `finally`.
+        give("done" if message else "failed")
 
     dispatch("begin")
     in_thread(lambda: dispatch("end"))

@@ -377,7 +377,7 @@ class DistributedLock:
             raise NotHeldError(
                 f"lock {self.lock_name!r}: this thread does not hold it; release once, after an "
                 "acquire() that has succeeded. To release in another thread, or through a pool, "
-                "give each caller a DistributedLock of its own",
+                "give each holder a DistributedLock of its own, with thread_local=False",
                 lock=self.lock_name,
             )
         lease._release_at_scope_end()

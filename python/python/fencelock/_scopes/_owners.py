@@ -15,8 +15,8 @@ generator, alone if:
 - The releaser's own last acquire has failed.
 - The function that releases has an acquire of its own, which it has skipped. That is assumed if an
   error is passing through it, or if the function that acquired has a release of its own.
-- The release comes from a function's `finally` clause, and another thread has acquired in that same
-  function. Both calls may go through helpers or a framework's hooks.
+- The release is a function's clean-up, as in `finally`, and another thread has acquired in that
+  same function. Both calls may go through helpers or a framework's hooks.
 - A pool called `acquire` itself, as for `asyncio.to_thread`, and another acquire has begun since.
   Nothing links a pool's calls, so the release may follow that acquire's timeout.
 """
@@ -28,6 +28,7 @@ import sys
 import threading
 from contextvars import ContextVar
 from functools import lru_cache, partial
+from itertools import dropwhile
 from typing import TYPE_CHECKING, Final
 from weakref import WeakKeyDictionary, ref
 
@@ -114,9 +115,9 @@ class Hold:
         return self.caller is caller and not _read_state(self.find_generator(), "suspended")
 
     def is_from_same_job(self, frame: FrameType) -> bool:
-        """Whether a frame runs a `finally` clause of a function that has led to this acquire."""
+        """Whether a frame runs the clean-up of a function that has led to this acquire."""
         offsets = (offset for code, offset in self.calls if code is frame.f_code)
-        return any(_is_finally(frame.f_code, frame.f_lasti, offset) for offset in offsets)
+        return any(_is_cleanup(frame.f_code, frame.f_lasti, offset) for offset in offsets)
 
     def take_lease(self) -> Lease | None:
         """Ends the hold, and returns its lease."""
@@ -328,12 +329,13 @@ def _does_both(code: CodeType | None) -> bool:
 
 
 @lru_cache(256)
-def _is_finally(code: CodeType, offset: int, acquire_offset: int) -> bool:
-    """Whether the call at `offset` is in a `finally` clause, and is not that which acquired."""
-    steps = {step.offset: (step.opname, step.positions) for step in dis.get_instructions(code)}
-    # Python compiles such a clause once for each way to leave its `try`.
-    call = steps.get(offset)
-    return call != steps.get(acquire_offset) and list(steps.values()).count(call) > 1
+def _is_cleanup(code: CodeType, offset: int, acquire_offset: int) -> bool:
+    """Whether the call at `offset` also runs after an error, and is not that which acquired."""
+    calls = {step.offset: (step.opname, step.positions) for step in dis.get_instructions(code)}
+    # Python puts the handlers last: each `except`, and a copy of each `finally` or end of a `with`.
+    handlers = dropwhile(lambda step: step.opname != "PUSH_EXC_INFO", dis.get_instructions(code))
+    call = calls.get(offset, ("", None))
+    return call != calls.get(acquire_offset) and any(step.positions == call[1] for step in handlers)
 
 
 def _handle_discard(key: LockKey, discarded: ref[Owners]) -> None:
