@@ -12,6 +12,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from contextvars import Context, copy_context
 from pathlib import Path
+from queue import Empty, SimpleQueue
 from typing import Any
 
 import pytest
@@ -750,11 +751,31 @@ def test_the_helpers_of_one_dispatcher_hand_a_lease_to_another_thread(name: str)
         if message == "begin":
             take()
             return
-        # Python compiles this call twice, as it does one in a `finally`.
+        while True:
+            try:
+                SimpleQueue().get_nowait()
+            except Empty:
+                break
+        # Python compiles this call twice and behind a handler, as it does one in a `finally`.
         give("done" if message else "failed")
 
     dispatch("begin")
     in_thread(lambda: dispatch("end"))
+    assert not lock.locked()
+
+
+def test_the_callback_of_a_failed_task_releases_the_lease_of_another_task(name: str) -> None:
+    lock = DistributedLock(name)
+    has_callback = threading.Event()
+
+    def work() -> None:
+        has_callback.wait(HANG_LIMIT)
+        raise OSError
+
+    with ThreadPoolExecutor(1) as starters, ThreadPoolExecutor(1) as workers:
+        assert starters.submit(lambda: lock.acquire()).result(HANG_LIMIT)
+        workers.submit(work).add_done_callback(lambda _: lock.release())
+        has_callback.set()
     assert not lock.locked()
 
 

@@ -28,7 +28,6 @@ import sys
 import threading
 from contextvars import ContextVar
 from functools import lru_cache, partial
-from itertools import dropwhile
 from typing import TYPE_CHECKING, Final
 from weakref import WeakKeyDictionary, ref
 
@@ -72,20 +71,6 @@ class _Outcome:
 class Hold:
     """One call of `acquire`, and its lease from the grant until the release."""
 
-    __slots__ = (
-        "__weakref__",
-        "caller",
-        "calls",
-        "generators",
-        "is_of_block",
-        "key",
-        "lease",
-        "number",
-        "outcome",
-        "waits",
-        "work",
-    )
-
     def __init__(self, key: LockKey, *, waits: bool) -> None:
         self.key = key
         self.waits = waits
@@ -116,6 +101,9 @@ class Hold:
 
     def is_from_same_job(self, frame: FrameType) -> bool:
         """Whether a frame runs the clean-up of a function that has led to this acquire."""
+        # A pool of the standard library runs a failed task's callbacks in its own `except`.
+        if str(frame.f_globals.get("__name__")).partition(".")[0] in sys.stdlib_module_names:
+            return False
         offsets = (offset for code, offset in self.calls if code is frame.f_code)
         return any(_is_cleanup(frame.f_code, frame.f_lasti, offset) for offset in offsets)
 
@@ -331,11 +319,16 @@ def _does_both(code: CodeType | None) -> bool:
 @lru_cache(256)
 def _is_cleanup(code: CodeType, offset: int, acquire_offset: int) -> bool:
     """Whether the call at `offset` also runs after an error, and is not that which acquired."""
-    calls = {step.offset: (step.opname, step.positions) for step in dis.get_instructions(code)}
-    # Python puts the handlers last: each `except`, and a copy of each `finally` or end of a `with`.
-    handlers = dropwhile(lambda step: step.opname != "PUSH_EXC_INFO", dis.get_instructions(code))
-    call = calls.get(offset, ("", None))
-    return call != calls.get(acquire_offset) and any(step.positions == call[1] for step in handlers)
+    steps = list(dis.get_instructions(code))
+    calls = {step.offset: (step.opname, step.positions) for step in steps}
+    call, is_handler = calls.get(offset, ("", None)), False
+    # A handler is an `except`, or Python's copy of a `finally` or of the end of a `with`.
+    for step in steps:
+        if step.opname in ("PUSH_EXC_INFO", "CHECK_EXC_MATCH", "POP_EXCEPT"):
+            is_handler = step.opname != "POP_EXCEPT"
+        elif is_handler and step.positions == call[1]:
+            return call != calls.get(acquire_offset)
+    return False
 
 
 def _handle_discard(key: LockKey, discarded: ref[Owners]) -> None:
