@@ -9,7 +9,7 @@ import threading
 import time
 from collections.abc import Callable, Generator, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from contextvars import Context, copy_context
 from pathlib import Path
 from queue import Empty, SimpleQueue
@@ -724,6 +724,8 @@ def test_a_job_that_skips_its_helpers_acquire_frees_no_other_lease(name: str, te
             take(float(text))
             work()
         finally:
+            with suppress(ValueError):
+                int(text)
             give()
 
     def run_second_job() -> None:

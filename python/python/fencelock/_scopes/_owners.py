@@ -321,13 +321,17 @@ def _is_cleanup(code: CodeType, offset: int, acquire_offset: int) -> bool:
     """Whether the call at `offset` also runs after an error, and is not that which acquired."""
     steps = list(dis.get_instructions(code))
     calls = {step.offset: (step.opname, step.positions) for step in steps}
-    call, is_handler = calls.get(offset, ("", None)), False
-    # A handler is an `except`, or Python's copy of a `finally` or of the end of a `with`.
+    call, is_handler, follows_call = calls.get(offset, ("", None)), False, False
+    # A handler is an `except`, or Python's copy of a `finally` or of the end of a `with`. After an
+    # inner `try`, only the `RERAISE` at its end shows that such a copy goes on.
     for step in steps:
+        follows_call |= step.positions == call[1]
+        if follows_call and (is_handler or step.opname == "RERAISE"):
+            return call != calls.get(acquire_offset)
         if step.opname in ("PUSH_EXC_INFO", "CHECK_EXC_MATCH", "POP_EXCEPT"):
             is_handler = step.opname != "POP_EXCEPT"
-        elif is_handler and step.positions == call[1]:
-            return call != calls.get(acquire_offset)
+        if step.opname.startswith(("RETURN", "RAISE", "JUMP_BACKWARD", "PUSH_EXC_INFO")):
+            follows_call = False
     return False
 
 
