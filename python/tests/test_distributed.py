@@ -726,7 +726,8 @@ def test_a_job_that_skips_its_helpers_acquire_frees_no_other_lease(name: str, te
         finally:
             with suppress(ValueError):
                 int(text)
-            give()
+            for release in [give]:
+                release()
 
     def run_second_job() -> None:
         with pytest.raises(fencelock.NotHeldError):

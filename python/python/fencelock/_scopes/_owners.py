@@ -321,18 +321,18 @@ def _is_cleanup(code: CodeType, offset: int, acquire_offset: int) -> bool:
     """Whether the call at `offset` also runs after an error, and is not that which acquired."""
     steps = list(dis.get_instructions(code))
     calls = {step.offset: (step.opname, step.positions) for step in steps}
-    call, is_handler, follows_call = calls.get(offset, ("", None)), False, False
-    # A handler is an `except`, or Python's copy of a `finally` or of the end of a `with`. After an
-    # inner `try`, only the `RERAISE` at its end shows that such a copy goes on.
+    if (call := calls.get(offset)) is None or call == calls.get(acquire_offset):
+        return False
+    # Python compiles a `finally` once for each way out. It also copies up to 4 steps that return.
+    copies = [steps[at : at + 4] for at, other in enumerate(calls.values()) if other == call]
+    returns = [any(step.opname.startswith(("RETURN", "RAISE")) for step in one) for one in copies]
+    is_cleanup, is_handler = len(copies) > 1 and not all(returns), False
+    # An `except`, and the end of a `with` after an error, may have no copy.
     for step in steps:
-        follows_call |= step.positions == call[1]
-        if follows_call and (is_handler or step.opname == "RERAISE"):
-            return call != calls.get(acquire_offset)
         if step.opname in ("PUSH_EXC_INFO", "CHECK_EXC_MATCH", "POP_EXCEPT"):
             is_handler = step.opname != "POP_EXCEPT"
-        if step.opname.startswith(("RETURN", "RAISE", "JUMP_BACKWARD", "PUSH_EXC_INFO")):
-            follows_call = False
-    return False
+        is_cleanup |= is_handler and step.positions == call[1]
+    return is_cleanup
 
 
 def _handle_discard(key: LockKey, discarded: ref[Owners]) -> None:
