@@ -174,6 +174,9 @@ fn end_in(memo: &str) -> i64 {
 
 #[test]
 fn a_pause_ends_although_no_client_waits_for_its_end() {
+    if !has_own_engine() {
+        return;
+    }
     let stage = Stage { server: TestServer::start_with_clock() };
     stage.query::<()>(&format!("ACL SETUSER {}", WITHOUT_INFO[1..].join(" ")));
     stage.query::<()>("SCRIPT FLUSH");
@@ -186,6 +189,9 @@ fn a_pause_ends_although_no_client_waits_for_its_end() {
 #[test]
 fn the_memo_of_a_snapshot_never_counts_as_a_pause() {
     const NOW_MS: i64 = 1_800_000_000_000;
+    if !has_own_engine() {
+        return;
+    }
     // These pauses are over, over without a witness, and nearly over.
     for ends in [0, NOW_MS - 1, NOW_MS + 1] {
         let stage = Stage { server: TestServer::start_with_clock() };

@@ -5,7 +5,9 @@ use fencelock::blocking::Client;
 use fencelock::{ErrorKind, LockSettings};
 use fencelock_testserver::TestServer;
 
-use crate::common::{FAILING_WAIT, LONG_TTL, Stage, await_return, closed_address, patient};
+use crate::common::{
+    FAILING_WAIT, LONG_TTL, Stage, await_return, closed_address, has_own_engine, patient,
+};
 use crate::either::{Kind, on_both_clients};
 use crate::recovery_pause::{await_restored, take};
 
@@ -41,6 +43,9 @@ fn each_call_fails_with_the_reason_of_a_restarted_server(kind: Kind) {
 
 #[test]
 fn a_lease_is_restored_once_the_server_accepts_writes() {
+    if !has_own_engine() {
+        return;
+    }
     let Some(stage) = without_its_replica() else { return };
     let client = Client::connect_with(&stage.url(), patient()).unwrap();
     let lease = take(client.lock("a"));
@@ -55,6 +60,9 @@ fn a_lease_is_restored_once_the_server_accepts_writes() {
 
 #[test]
 fn connect_accepts_a_full_or_read_only_server() {
+    if !has_own_engine() {
+        return;
+    }
     let replica = format!("REPLICAOF 127.0.0.1 {}", closed_address().port());
     let causes = [
         ("CONFIG SET maxmemory 1", "OOM"),

@@ -8,7 +8,8 @@ use fencelock::{ClientOptions, Error, ErrorKind, LossReason};
 use fencelock_testserver::{TestGroup, TestServer};
 
 use crate::common::{
-    FAILING_WAIT, HANG_LIMIT, LONG_TTL, RENEWED_TTL, await_too_few_replicas, eventually, patient,
+    FAILING_WAIT, HANG_LIMIT, LONG_TTL, RENEWED_TTL, await_too_few_replicas, eventually,
+    has_own_engine, patient,
 };
 
 /// Starts a group that fails over only when the test says so.
@@ -274,6 +275,9 @@ fn reconfigure(group: &TestGroup, port: u16, meanwhile: impl FnOnce()) {
 
 #[test]
 fn a_client_follows_sentinels_that_are_reconfigured_after_a_fail_over() {
+    if !has_own_engine() {
+        return;
+    }
     let group = steady_group(1);
     let client = connect_without_pause(&group);
     group.fail_over();

@@ -7,7 +7,7 @@ use fencelock::{Error, Result};
 
 use super::check::refusal;
 use super::{Stage, await_waiters, eventually};
-use crate::common::RENEWED_TTL;
+use crate::common::{RENEWED_TTL, has_own_engine};
 
 fn invoice_database() -> Stage {
     let stage = Stage::new();
@@ -151,6 +151,9 @@ fn a_job_is_remembered_for_the_time_given_to_done() {
 /// The client records completion as a lock, and the server refuses new locks after a crash.
 #[test]
 fn a_job_that_ends_in_the_pause_is_recorded() {
+    if !has_own_engine() {
+        return;
+    }
     let stage = invoice_database();
     let job = |_: &Lease| -> Result<()> {
         // An empty `boot` table is how the schema detects a crash.

@@ -8,7 +8,7 @@ use fencelock_testserver::{Session, TestBouncer};
 
 use super::extensions::extend;
 use super::{Stage, await_waiters, connect, eventually};
-use crate::common::{HANG_LIMIT, LONG_TTL, RENEWED_TTL};
+use crate::common::{HANG_LIMIT, LONG_TTL, RENEWED_TTL, has_own_engine};
 
 const WAITING: &str = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
 
@@ -176,6 +176,9 @@ fn a_short_lease_is_not_renewed_in_one_transaction_with_a_long_one() {
 
 #[test]
 fn the_error_for_an_unconfirmed_marker_does_not_say_that_the_job_will_be_repeated() {
+    if !has_own_engine() {
+        return;
+    }
     let stage = Stage::new();
     let client = stage.client();
     client.lock("a").ttl(LONG_TTL).acquire().unwrap().release().unwrap();

@@ -10,7 +10,7 @@ use fencelock::{Error, ErrorKind};
 use fencelock_testserver::TestBouncer;
 
 use super::{Stage, eventually};
-use crate::common::{FAILING_WAIT, HANG_LIMIT, await_return, patient};
+use crate::common::{FAILING_WAIT, HANG_LIMIT, await_return, has_own_engine, patient};
 
 fn assert_error(error: &Error, kind: ErrorKind, words: &str) {
     assert!(error.kind() == kind && error.to_string().contains(words), "{error:?}");
@@ -130,6 +130,9 @@ fn errors_name_an_exhausted_resource_and_a_waiter_outlasts_the_shortage() {
 
 #[test]
 fn a_short_statement_timeout_behind_a_pooler_does_not_stop_locks() {
+    if !has_own_engine() {
+        return;
+    }
     let stage = Stage::new();
     let held = stage.client().lock("a").acquire().unwrap();
     let mut session = stage.session();
@@ -147,6 +150,9 @@ fn a_short_statement_timeout_behind_a_pooler_does_not_stop_locks() {
 
 #[test]
 fn a_locked_table_is_named_and_costs_no_further_connection() {
+    if !has_own_engine() {
+        return;
+    }
     let stage = Stage::new();
     let bouncer = TestBouncer::start(&stage.server, "transaction");
     let clients = [stage.client(), Client::connect(&bouncer.url()).unwrap()];
