@@ -84,7 +84,8 @@ class Prefix:
 
     def run(self, url: str, *command: str | Path, folder: Path | None = None) -> str:
         env = {"FENCELOCK_URL": url, "LD_LIBRARY_PATH": str(self.folder / "lib")}
-        return run(command, folder, env)
+        # Valgrind takes 6 s of CPU for one lock, which is most of a minute beside a build.
+        return (build if command[0] == "valgrind" else run)(command, folder, env)
 
 
 @pytest.fixture(scope="session")
@@ -259,9 +260,7 @@ def test_tls_is_clean_under_valgrind(
 ) -> None:
     link = prefix.pkg_config("--libs") if library == "shared" else [str(prefix.static), "-lm"]
     program = prefix.compile(C / "tests/repeating.c", tmp_path, *link)
-    # Unoptimised cryptography under valgrind needs the longer limit of a build.
-    env = {"FENCELOCK_URL": tls_url, "LD_LIBRARY_PATH": str(prefix.folder / "lib")}
-    assert "ERROR SUMMARY: 0 errors" in build([*prefix.valgrind, program], env=env)
+    assert "ERROR SUMMARY: 0 errors" in prefix.run(tls_url, *prefix.valgrind, program)
 
 
 def test_readme_example_is_clean_under_thread_sanitizer(
