@@ -183,8 +183,9 @@ fn the_error_for_an_unconfirmed_marker_does_not_say_that_the_job_will_be_repeate
     let client = stage.client();
     client.lock("a").ttl(LONG_TTL).acquire().unwrap().release().unwrap();
     let job = |client: &Client| client.lock("job").ttl(RENEWED_TTL).once("1", None);
-    let lease = job(&client).acquire().unwrap();
+    // This comes first, as its checkpoint could outlast the short lease.
     lose_replica(&stage);
+    let lease = job(&client).acquire().unwrap();
     let error = lease.mark_done_with(None).unwrap_err();
     set_replica(&mut stage.session(), "");
     drop(lease);
