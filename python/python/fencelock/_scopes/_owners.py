@@ -205,7 +205,7 @@ class Owners:
                 self.is_shared, self.sole = True, None
         frames = _frames_from(frame)
         hold.calls = [(one.f_code, one.f_lasti) for one in frames]
-        for generator in _generators_of(frames):
+        for generator in filter(None, (one.f_generator for one in frames)):
             hold.generators[id(generator)] = ref(generator)
             if not self._by_generator.setdefault(generator, hold).is_held():
                 self._by_generator[generator] = hold
@@ -239,11 +239,13 @@ class Owners:
         return caller in self._outcomes and self._outcomes[caller].has_failed
 
     def _find_by_generator(self, key: LockKey, frame: FrameType | None) -> Hold | None:
-        for generator in _generators_of(_frames_from(frame)):
+        if not ((is_closing := isinstance(sys.exception(), GeneratorExit)) or self._by_generator):
+            return None
+        for generator in filter(None, (one.f_generator for one in _frames_from(frame))):
             if (own := self._by_generator.get(generator)) and own.find_generator() is generator:
                 return own
             # Python clears the weak references to a dropped generator before its `finally` runs.
-            entry = acquired.get(key) if isinstance(sys.exception(), GeneratorExit) else None
+            entry = acquired.get(key) if is_closing else None
             if entry and (own := entry[0]()) and id(generator) in own.generators:
                 return own
         return None
@@ -293,11 +295,6 @@ def _frames_from(frame: FrameType | None) -> list[FrameType]:
         frames.append(frame)
         frame = frame.f_back
     return frames
-
-
-def _generators_of(frames: list[FrameType]) -> list[object]:
-    """Returns the generators and coroutines that run these frames."""
-    return [generator for frame in frames if (generator := frame.f_generator) is not None]
 
 
 def _read_state(generator: object, name: str) -> bool:
